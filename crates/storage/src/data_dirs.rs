@@ -1,7 +1,8 @@
 //! The layout and file names of a data directory (rows P1-P4).
 //!
-//! Only exact names count: `log.<hex>`, `snapshot.<hex>` with `.gz` or `.snappy`. Anything else in the directory (a copy made by
-//! an operator, a half-written snapshot, a prepared segment) is left alone; `misnamed` decides when such a file prevents startup.
+//! Only exact names count: `log.<hex>`, `snapshot.<hex>` with `.gz` or `.snappy`. Anything else in the
+//! directory (a copy made by an operator, a half-written snapshot, a prepared segment) is left alone;
+//! `recovery/misnamed.rs` decides when such a file prevents startup.
 
 use crate::private;
 use std::{
@@ -28,70 +29,58 @@ pub struct DataDirs {
 /// A file whose name carries a zxid.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct NamedFile {
-    /// Log: its first transaction. Snapshot: the last one in it.
+    /// The first transaction of a log, or the last transaction of a snapshot.
     pub zxid: Zxid,
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
 }
 
 /// Why the directories cannot be used.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum DirsError {
     /// A directory is missing and may not be made.
     #[error("{} does not exist and zookeeper.datadir.autocreate is false: create it, or correct dataDir or dataLogDir", .0.display())]
     Missing(PathBuf),
     /// A directory cannot be made, read or written.
     #[error("cannot {action} {}: {source}; check dataDir and dataLogDir, their owner and their mode", path.display())]
-    Io {
-        /// The operation that failed.
-        action: &'static str,
-        /// On what.
-        path: PathBuf,
-        /// The underlying I/O error.
-        source: io::Error,
-    },
+    Io { action: &'static str, path: PathBuf, source: io::Error },
     /// Logs among the snapshots or snapshots among the logs, with two directories configured (P1).
     #[error(
         "{} holds {what} although dataDir and dataLogDir differ: one of them is probably set wrong; move its {what} to the other version-2 directory or correct zoo.cfg",
         path.display()
     )]
-    Mixed {
-        /// The directory.
-        path: PathBuf,
-        /// `logs` or `snapshots`.
-        what: &'static str,
-    },
+    Mixed { path: PathBuf, what: &'static str },
 }
 
 impl DataDirs {
     /// The `version-2` directories below `dataDir` and `dataLogDir` (`dataDir` if unset).
     ///
-    /// A key may name a `version-2` by mistake. If the data lies right there, and none below, that directory is used. Apache
-    /// would serve an empty tree beside the data.
+    /// `dataDir` or `dataLogDir` may name a `version-2` directory by mistake. If that directory has data, and
+    /// no `version-2` below it has any, it is used as it is. Apache would serve an empty tree beside the
+    /// data.
     pub fn new(data_dir: &Path, data_log_dir: Option<&Path>) -> Self {
         let data_log_dir = data_log_dir.unwrap_or(data_dir);
-        let is_inner = |dir: &Path| dir.ends_with("version-2");
-        let has =
+        let is_version_2 = |dir: &Path| dir.ends_with("version-2");
+        let has_files =
             |dir: &Path, zxid: fn(&str) -> Option<Zxid>| list(dir, zxid).is_ok_and(|files| !files.is_empty());
-        let has_snapshots = |dir: &Path| has(dir, snapshot_zxid) || dir.join(RESTORING).is_dir();
+        let has_snapshots = |dir: &Path| has_files(dir, snapshot_zxid) || dir.join(RESTORING).is_dir();
         let has_data_below = |dir: &Path| {
             let below = dir.join("version-2");
-            is_inner(dir) && (has_snapshots(&below) || has(&below, log_zxid))
+            is_version_2(dir) && (has_snapshots(&below) || has_files(&below, log_zxid))
         };
-        // One decision for both, or old logs could be replayed onto a new snapshot.
-        let is_data_here = (is_inner(data_dir) && has_snapshots(data_dir)
-            || is_inner(data_log_dir) && has(data_log_dir, log_zxid))
+        // Decide once for both directories, or old logs could be replayed onto a new snapshot.
+        let is_data_here = (is_version_2(data_dir) && has_snapshots(data_dir)
+            || is_version_2(data_log_dir) && has_files(data_log_dir, log_zxid))
             && !has_data_below(data_dir)
             && !has_data_below(data_log_dir);
-        let inner =
-            |dir: &Path| if is_data_here && is_inner(dir) { dir.to_owned() } else { dir.join("version-2") };
-        Self { snapshots: inner(data_dir), logs: inner(data_log_dir) }
+        let resolve = |dir: &Path| {
+            if is_data_here && is_version_2(dir) { dir.to_owned() } else { dir.join("version-2") }
+        };
+        Self { snapshots: resolve(data_dir), logs: resolve(data_log_dir) }
     }
 
-    /// Makes what is missing (if `may_create`, P4) and refuses a mix-up (P1).
-    ///
-    /// # Errors
-    /// [`DirsError`].
+    /// Creates missing directories if `may_create` (P4), and refuses swapped directories (P1).
     pub fn prepare(&self, may_create: bool) -> Result<(), DirsError> {
         self.refuse_dangling_link()?;
         for path in [&self.snapshots, &self.logs] {
@@ -101,7 +90,7 @@ impl DataDirs {
                     return Err(DirsError::Missing(path.clone()));
                 }
                 private::create_dir_all(path).map_err(io_error("create"))?;
-                // The new names must survive a crash as well as what will be put below them.
+                // The new directories must survive a crash, like the files that they will hold.
                 for parent in path.ancestors().skip(1).take(2).filter(|parent| !parent.as_os_str().is_empty())
                 {
                     sync_names(parent).map_err(io_error("sync the parent of"))?;
@@ -111,16 +100,13 @@ impl DataDirs {
         self.refuse_mix_up()
     }
 
-    /// The refusals of [`prepare`](Self::prepare), without creating a directory.
-    ///
-    /// # Errors
-    /// [`DirsError`].
+    /// Fails where [`prepare`](Self::prepare) would, but creates no directory.
     pub fn check(&self, may_create: bool) -> Result<(), DirsError> {
         self.refuse_dangling_link()?;
         if may_create { self.refuse_mix_up() } else { self.prepare(false) }
     }
 
-    /// Such a link looks like a missing directory, but none can be created in its place.
+    /// A dangling symbolic link looks like a missing directory, but no directory can be created in its place.
     fn refuse_dangling_link(&self) -> Result<(), DirsError> {
         let mut paths = self.distinct().flat_map(Path::ancestors);
         let Some(link) = paths.find(|path| path.is_symlink() && is_missing(path)) else { return Ok(()) };
@@ -133,22 +119,22 @@ impl DataDirs {
 
     fn refuse_mix_up(&self) -> Result<(), DirsError> {
         if !self.is_one() {
-            let refuse = |path: &PathBuf, what, found: io::Result<Vec<NamedFile>>| match or_none(found) {
-                Ok(files) if files.is_empty() => Ok(()),
-                Ok(_) => Err(DirsError::Mixed { path: path.clone(), what }),
-                Err(source) => Err(DirsError::Io { action: "read", path: path.clone(), source }),
-            };
+            let refuse =
+                |path: &PathBuf, what, found: io::Result<Vec<NamedFile>>| match empty_if_missing(found) {
+                    Ok(files) if files.is_empty() => Ok(()),
+                    Ok(_) => Err(DirsError::Mixed { path: path.clone(), what }),
+                    Err(source) => Err(DirsError::Io { action: "read", path: path.clone(), source }),
+                };
             refuse(&self.snapshots, "logs", list(&self.snapshots, log_zxid))?;
             refuse(&self.logs, "snapshots", list(&self.logs, snapshot_zxid))?;
         }
         Ok(())
     }
 
-    /// Are both one directory? Under two names it is one as well: links, or a volume that is mounted twice.
+    /// Whether both paths lead to the same directory, even through a link or a volume that is mounted twice.
     pub fn is_one(&self) -> bool {
-        let identity = |path: &Path| fs::metadata(path).map(|facts| (facts.dev(), facts.ino()));
         self.snapshots == self.logs
-            || matches!((identity(&self.snapshots), identity(&self.logs)), (Ok(one), Ok(other)) if one == other)
+            || identity(&self.snapshots).is_some_and(|one| identity(&self.logs) == Some(one))
     }
 
     /// The snapshot directory, then the log directory if it is another one.
@@ -156,7 +142,8 @@ impl DataDirs {
         [&*self.snapshots, &self.logs].into_iter().take(if self.is_one() { 1 } else { 2 })
     }
 
-    /// The file `initialize` beside the logs' `version-2`: the operator vouches that the disk may be empty (P4).
+    /// The file `initialize` beside the logs' `version-2`: with it, the operator confirms that an empty disk
+    /// is expected (P4).
     pub fn initialize_file(&self) -> PathBuf {
         self.logs.with_file_name("initialize")
     }
@@ -194,7 +181,7 @@ pub(crate) fn link_or_copy(source: &Path, target: &Path) -> io::Result<()> {
 }
 
 /// Adds the file's name to an error, and the fix if permission was denied.
-pub(crate) fn naming(path: &Path) -> impl Fn(io::Error) -> io::Error {
+pub(crate) fn add_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {}", path.display(), with_fix(error)))
 }
 
@@ -206,13 +193,26 @@ pub(crate) fn with_fix(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; give it to the user that runs the server (chown)"))
 }
 
+/// The device and the inode, which tell whether two paths lead to one file.
+pub(crate) fn identity(path: &Path) -> Option<(u64, u64)> {
+    fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
+}
+
+/// Removes a file from `directory` if it exists; durable on return.
+pub(crate) fn remove_durably(directory: &Path, name: &str) -> io::Result<()> {
+    match fs::remove_file(directory.join(name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_names(directory)),
+    }
+}
+
 /// Whether `path` is known not to exist.
 pub fn is_missing(path: &Path) -> bool {
     matches!(path.try_exists(), Ok(false))
 }
 
 /// The listing of a directory, which is empty if the directory does not exist yet.
-pub(crate) fn or_none<T>(listed: io::Result<Vec<T>>) -> io::Result<Vec<T>> {
+pub(crate) fn empty_if_missing<T>(listed: io::Result<Vec<T>>) -> io::Result<Vec<T>> {
     match listed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed,
@@ -279,7 +279,8 @@ pub(crate) fn create_aside(directory: &Path, name: &str) -> io::Result<PathBuf> 
     Err(io::ErrorKind::AlreadyExists.into())
 }
 
-/// Gives a file that a tool has made to the owner of `model`: the server must be able to use what root restored or repaired.
+/// Gives a file that a tool has created to the owner of `model`. The server must be able to use the files
+/// that root has restored or repaired.
 pub fn give_to_owner_of(model: &fs::Metadata, path: &Path) -> io::Result<()> {
     if !rustix::process::geteuid().is_root() || fs::symlink_metadata(path)?.uid() == model.uid() {
         return Ok(());
@@ -287,14 +288,14 @@ pub fn give_to_owner_of(model: &fs::Metadata, path: &Path) -> io::Result<()> {
     std::os::unix::fs::lchown(path, Some(model.uid()), Some(model.gid()))
 }
 
-/// Makes an empty file in place of whatever has that name: another user's, root's for example, could not be written over.
-/// A leftover is never reused, because it would keep its mode, its links and its readers.
+/// Creates an empty file, and first removes any file of that name. An old file may belong to another user,
+/// such as root, and would keep its mode, its links and its readers.
 pub fn create_anew(path: &Path) -> io::Result<fs::File> {
     let _ = fs::remove_file(path);
     private::create_new(&mut fs::File::options(), path, private::FILE_MODE)
 }
 
-/// The same for a file that gets content of `original`.
+/// Like [`create_anew`], with a mode that is at least as private as that of `original`.
 pub(crate) fn create_like(original: &fs::Metadata, path: &Path) -> io::Result<fs::File> {
     let _ = fs::remove_file(path);
     private::create_new(&mut fs::File::options(), path, private::mode_like(original))
@@ -344,15 +345,15 @@ mod tests {
         one.prepare(true).unwrap();
         let two = DataDirs::new(&root.path().join("one"), Some(&root.path().join("two")));
         assert!(matches!(two.prepare(true), Err(DirsError::Mixed { what: "logs", .. })));
-        let turned = DataDirs::new(&root.path().join("two"), Some(&root.path().join("one")));
-        turned.prepare(true).unwrap();
-        fs::write(turned.logs.join("snapshot.3"), b"").unwrap();
-        assert!(matches!(turned.prepare(true), Err(DirsError::Mixed { what: "snapshots", .. })));
+        let swapped = DataDirs::new(&root.path().join("two"), Some(&root.path().join("one")));
+        swapped.prepare(true).unwrap();
+        fs::write(swapped.logs.join("snapshot.3"), b"").unwrap();
+        assert!(matches!(swapped.prepare(true), Err(DirsError::Mixed { what: "snapshots", .. })));
         // One directory under two names is no mix-up.
         std::os::unix::fs::symlink(root.path().join("one"), root.path().join("link")).unwrap();
         let linked = DataDirs::new(&root.path().join("one"), Some(&root.path().join("link")));
         linked.prepare(true).unwrap();
-        assert!(linked.is_one() && !turned.is_one());
+        assert!(linked.is_one() && !swapped.is_one());
         let absent = DataDirs::new(&root.path().join("three"), None);
         assert!(matches!(absent.prepare(false), Err(DirsError::Missing(_))));
     }

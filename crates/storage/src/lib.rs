@@ -1,7 +1,9 @@
-//! zkfast's files: the transaction log (`txnlog`), snapshots, epoch files and backups, and the recovery from them.
-//! Nothing is reported durable before its bytes and the name of its file are. A failed write is never retried, unless
-//! the disk was full. zkfast reads Apache ZooKeeper's files, and Apache reads zkfast's. The log is appended to on the
-//! pipeline core; all else runs on helper threads, before serving, or in the tools.
+//! zkfast's files: the transaction log (`txnlog`), snapshots, epoch files and backups, and the recovery from
+//! them.
+//!
+//! Data is reported durable only when its bytes and its file's name are durable. A failed write is never
+//! retried, unless the disk was full. zkfast reads Apache ZooKeeper's files, and Apache reads zkfast's. The
+//! pipeline appends to the log. Everything else runs on helper threads, at startup, or in the tools.
 #![deny(unsafe_code)]
 
 mod backup;

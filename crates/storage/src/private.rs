@@ -12,7 +12,7 @@ use std::{
 
 /// The mode of a new file, before the umask applies.
 pub const FILE_MODE: u32 = 0o660;
-/// The same for a directory.
+/// The mode of a new directory, before the umask applies.
 pub const DIRECTORY_MODE: u32 = 0o770;
 
 const OTHERS: u32 = 0o007;
@@ -51,15 +51,16 @@ pub fn create_dir_all(path: &Path) -> io::Result<()> {
     create_dir(path).or_else(|error| if path.is_dir() { Ok(()) } else { Err(error) })
 }
 
-/// The directory of `path`, if root writes into another user's. That user's next server, which may be
-/// Apache, could not read root's private files. Where `chown` is refused, the file stays root's.
+/// The metadata of the directory of `path`, if root is writing into another user's directory. The new file
+/// must go to that user, whose next server, perhaps Apache, could not read root's private files. If `chown`
+/// is refused, root keeps the file.
 fn rightful_owner(path: &Path) -> Option<fs::Metadata> {
     let directory = path.parent().filter(|_| rustix::process::geteuid().is_root())?;
     fs::metadata(directory).ok().filter(|directory| directory.uid() != 0)
 }
 
-/// Takes the permissions of others from a file or directory. Returns whether they had any. A mode that this
-/// process cannot change stays, as on a file system without `chmod`.
+/// Removes all permissions for others from a file or directory. Returns whether the mode has changed. It
+/// stays if this process cannot change it, as on a file system without `chmod`.
 pub fn close_to_others(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|found| {
         let closed = Permissions::from_mode(found.mode() & !OTHERS);

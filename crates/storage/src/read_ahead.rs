@@ -5,17 +5,20 @@ use std::{
     thread::{self, Scope, ScopedJoinHandle},
 };
 
-/// The reader waits while the caller has more bytes of batches than this. So a very large record is in memory once.
+/// The reader waits while more than this many bytes of batches are unprocessed. So only one very large record
+/// is in memory at a time.
 const AHEAD_BYTES: usize = 2 << 20;
 
-/// Takes a batch of so many bytes, and leaves a used one in its place. Returns false if no more are wanted.
+/// The callback through which the reader passes on a batch and its size in bytes. It leaves a batch for reuse
+/// in its place, and returns false if the caller needs no more batches.
 pub(crate) type Feed<'a, B> = &'a mut dyn FnMut(&mut B, usize) -> bool;
 
-/// A function `F` that feeds batches of type `B`, and ends with an `R`.
+/// Runs a reader `F`, which passes batches of type `B` to a [`Feed`] and finally returns an `R`.
 pub(crate) enum ReadAhead<'scope, B, R, F> {
-    /// Batches go back for reuse: the allocator is slow to reuse what another thread has freed.
+    /// The reader runs on its own thread. Batches return to it through `used`, because the allocator is slow
+    /// to reuse what another thread has freed.
     Running { full: Receiver<(B, usize)>, used: Sender<(B, usize)>, thread: ScopedJoinHandle<'scope, R> },
-    /// It will run on the caller's thread.
+    /// The reader will run on the caller's thread, in [`Self::for_each`].
     Deferred(F),
 }
 
@@ -25,12 +28,12 @@ where
     R: Send + 'scope,
     F: FnOnce(Feed<'_, B>) -> R + Clone + Send + 'scope,
 {
-    /// Starts the thread, unless the files have too few `bytes` to be worth it, or the system has no thread to give.
+    /// Starts the thread, unless the files have too few `bytes` to be worth it, or no thread can be created.
     pub(crate) fn start(scope: &'scope Scope<'scope, '_>, bytes: u64, read: F) -> Self {
         if bytes <= AHEAD_BYTES as u64 {
             return Self::Deferred(read);
         }
-        let ((sender, full), (used, returned), spare) = (mpsc::channel(), mpsc::channel(), read.clone());
+        let ((sender, full), (used, returned), fallback) = (mpsc::channel(), mpsc::channel(), read.clone());
         let mut ahead_bytes = 0;
         let mut feed = move |batch: &mut B, bytes| {
             ahead_bytes += bytes;
@@ -46,7 +49,7 @@ where
             .spawn_scoped(scope, move || read(&mut feed))
         {
             Ok(thread) => Self::Running { full, used, thread },
-            Err(_) => Self::Deferred(spare),
+            Err(_) => Self::Deferred(fallback),
         }
     }
 

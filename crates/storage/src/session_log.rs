@@ -1,5 +1,5 @@
-//! `dataDir/zkfast_sessions.log`: the address and user of each session that writes through this server. Apache's transaction log
-//! has only session ids.
+//! `dataDir/zkfast_sessions.log`: the address and user of each session that writes through this server. The
+//! transaction log, in Apache's format, has only session ids.
 //!
 //! A line has five fields with tabs between them: time, session, zxid, address, user. A full file is renamed to `.1`.
 
@@ -26,11 +26,11 @@ pub struct SessionClient {
     pub zxid: Zxid,
     /// The client's network address.
     pub address: String,
-    /// Has no white space.
+    /// The client's user name, without white space.
     pub user: String,
 }
 
-/// Does not sync the file, so a power failure can lose the last lines.
+/// Appends a line for each client. Does not sync the file, so a power failure can lose the last lines.
 pub fn append(path: &Path, time: &str, clients: impl Iterator<Item = SessionClient>) -> io::Result<()> {
     let line = |SessionClient { session, zxid, address, user }| {
         format!("{time}\t{session}\t{zxid}\t{address}\t{user}\n")

@@ -9,9 +9,12 @@
 //! (S+ B T*)+   a span: pieces of a snapshot file, what state it is (`BackupBase`), log records
 //! ```
 //!
-//! The header holds the number of valid bytes, and is rewritten only after those bytes are durable. It lies in one sector. So a
-//! file that is shorter was cut; length 0 is a backup that never finished; and bytes beyond the length are an append that was under
-//! way, which readers ignore. A second span begins where no server had the transactions that continue the first.
+//! A *span* is one snapshot and the transactions that follow it without a gap. A new span begins where no
+//! server had the transactions that continue the previous one.
+//!
+//! The header holds the number of valid bytes, and is rewritten only after those bytes are durable. It lies
+//! in one sector, so that write is atomic. A shorter file was truncated. Length 0 marks a backup that never
+//! finished. Bytes beyond the length are an append in progress, which readers ignore.
 
 use crate::{
     data_dirs::sync_names,
@@ -86,7 +89,7 @@ pub enum BackupFault {
 }
 
 impl BackupFault {
-    fn of(self, path: &Path) -> BackupError {
+    fn at_path(self, path: &Path) -> BackupError {
         BackupError { path: path.to_owned(), fault: self }
     }
 }
@@ -116,7 +119,7 @@ pub struct BackupSpan {
     pub last: Zxid,
     /// Adler-32 of the last transaction, if there is any.
     pub last_checksum: Option<u32>,
-    /// Until when the span is known to be complete.
+    /// The time until which the span is known to be complete, in milliseconds since 1970.
     pub end_ms: i64,
 }
 
@@ -157,7 +160,7 @@ fn header(length: u64, time_ms: i64) -> Vec<u8> {
     bytes
 }
 
-/// With the offset in it, a frame that is in the wrong place fails its check.
+/// The checksum covers the frame's offset, so a frame in the wrong place fails its check.
 fn frame_checksum(offset: u64, fields: &[u8]) -> u32 {
     crc32fast::hash(&[&offset.to_be_bytes(), fields].concat())
 }
@@ -169,53 +172,53 @@ pub struct BackupReader {
     /// The number of committed bytes.
     length: u64,
     time_ms: i64,
-    /// Of the next frame.
+    /// The file offset of the next frame.
     offset: u64,
     kind: u8,
     payload: Vec<u8>,
-    /// Of the next record in the payload.
-    at: usize,
+    /// The offset of the next record in `payload`.
+    record_offset: usize,
 }
 
 impl BackupReader {
     /// Opens a backup and validates its header.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
-        let file = File::open(path).map_err(|error| BackupFault::Read(error).of(path))?;
-        // A read may meet the writer in the middle of the header.
+        let file = File::open(path).map_err(|error| BackupFault::Read(error).at_path(path))?;
+        // A read can overlap with the writer's update of the header, so a failed read is repeated once.
         let (length, time_ms) =
-            read_header(&file).or_else(|_| read_header(&file)).map_err(|fault| fault.of(path))?;
+            read_header(&file).or_else(|_| read_header(&file)).map_err(|fault| fault.at_path(path))?;
         let (path, offset) = (path.to_owned(), HEADER_BYTES as u64);
-        Ok(Self { path, file, length, time_ms, offset, kind: 0, payload: Vec::new(), at: 0 })
+        Ok(Self { path, file, length, time_ms, offset, kind: 0, payload: Vec::new(), record_offset: 0 })
     }
 
-    /// Bytes of the backup.
+    /// The number of valid bytes, according to the header.
     pub fn length(&self) -> u64 {
         self.length
     }
 
-    /// Bytes up to the next frame.
+    /// The file offset of the next frame.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// Goes on with the snapshot of `span`.
+    /// Continues reading at the snapshot of `span`.
     pub fn seek(&mut self, span: &BackupSpan) {
         (self.offset, self.kind) = (span.offset, 0);
     }
 
-    /// The plain bytes of the snapshot of `span`.
+    /// The uncompressed bytes of the snapshot of `span`.
     pub fn into_snapshot(mut self, span: &BackupSpan) -> impl Read + use<> {
         self.seek(span);
-        SnapshotPieces(Some(self), VecDeque::new())
+        SnapshotPieces { reader: Some(self), unread: VecDeque::new() }
     }
 
     fn damaged(&self, what: &'static str) -> BackupError {
-        BackupFault::Damaged { offset: self.offset, what }.of(&self.path)
+        BackupFault::Damaged { offset: self.offset, what }.at_path(&self.path)
     }
 
     /// The next item in file order; `None` at the end.
     pub fn next_item(&mut self) -> Result<Option<BackupItem<'_>>, BackupError> {
-        if self.kind != TRANSACTIONS || self.at == self.payload.len() {
+        if self.kind != TRANSACTIONS || self.record_offset == self.payload.len() {
             if self.offset == self.length {
                 return Ok(None);
             }
@@ -232,9 +235,9 @@ impl BackupReader {
                 BackupItem::Base { base, previous_end_ms: payload.get_i64() }
             }
             TRANSACTIONS => {
-                let record =
-                    records::read(payload, self.at).map_err(|_| self.damaged("a bad record ends"))?;
-                self.at = record.end;
+                let record = records::read(payload, self.record_offset)
+                    .map_err(|_| self.damaged("a bad record ends"))?;
+                self.record_offset = record.end;
                 BackupItem::Transaction(record)
             }
             _ => return Err(self.damaged("an unknown frame ends")),
@@ -253,8 +256,10 @@ impl BackupReader {
             return Err(self.damaged("a frame with a wrong checksum begins"));
         }
         // Checksums do not prove a length: it is checked against the file before anything is allocated for it.
-        if let Some(found) = self.file.metadata().ok().map(|facts| facts.len()).filter(|found| *found < end) {
-            return Err(BackupFault::Truncated { found, expected: self.length }.of(&self.path));
+        if let Some(found) =
+            self.file.metadata().ok().map(|metadata| metadata.len()).filter(|found| *found < end)
+        {
+            return Err(BackupFault::Truncated { found, expected: self.length }.at_path(&self.path));
         }
         let mut packed = vec![0; bytes as usize];
         self.read_at(&mut packed, self.offset + FRAME_HEADER_BYTES as u64)?;
@@ -267,34 +272,35 @@ impl BackupReader {
         }
         let unpacked = snap::raw::Decoder::new().decompress_vec(&packed);
         let payload = unpacked.map_err(|_| self.damaged("a frame that cannot be unpacked begins"))?;
-        (self.offset, self.kind, self.payload, self.at) = (end, kind, payload, 0);
+        (self.offset, self.kind, self.payload, self.record_offset) = (end, kind, payload, 0);
         Ok(())
     }
 
     fn read_at(&self, out: &mut [u8], offset: u64) -> Result<(), BackupError> {
         self.file.read_exact_at(out, offset).map_err(|error| {
             let fault = match (error.kind(), self.file.metadata()) {
-                (io::ErrorKind::UnexpectedEof, Ok(facts)) => {
-                    BackupFault::Truncated { found: facts.len(), expected: self.length }
+                (io::ErrorKind::UnexpectedEof, Ok(metadata)) => {
+                    BackupFault::Truncated { found: metadata.len(), expected: self.length }
                 }
                 _ => BackupFault::Read(error),
             };
-            fault.of(&self.path)
+            fault.at_path(&self.path)
         })
     }
 
-    /// Reads and verifies all of a backup that was just opened. `on_offset` is told how far it is.
+    /// Reads and verifies all of a backup that was just opened. `on_offset` receives the offset after each
+    /// frame.
     pub fn index(&mut self, on_offset: impl Fn(u64)) -> BackupIndex {
         let mut index = BackupIndex::default();
-        index.damage = self.fill(&mut index, on_offset).err();
+        index.damage = self.fill_index(&mut index, on_offset).err();
         if let (None, Some(span)) = (&index.damage, index.spans.last_mut()) {
             span.end_ms = span.end_ms.max(self.time_ms);
         }
         index
     }
 
-    fn fill(&mut self, index: &mut BackupIndex, on_offset: impl Fn(u64)) -> Result<(), BackupError> {
-        // Where the snapshot begins that is being read.
+    fn fill_index(&mut self, index: &mut BackupIndex, on_offset: impl Fn(u64)) -> Result<(), BackupError> {
+        // The offset of the snapshot that is being read, until its base frame.
         let mut snapshot = None;
         loop {
             let offset = self.offset;
@@ -334,18 +340,22 @@ impl BackupReader {
     }
 }
 
-/// The snapshot at the position of a backup's reader, and the unread rest of one piece.
-struct SnapshotPieces(Option<BackupReader>, VecDeque<u8>);
+/// Reads the snapshot at the position of a backup's reader.
+struct SnapshotPieces {
+    /// `None` after the last piece.
+    reader: Option<BackupReader>,
+    unread: VecDeque<u8>,
+}
 
 impl Read for SnapshotPieces {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if let Some(reader) = self.0.as_mut().filter(|_| self.1.is_empty()) {
+        if let Some(reader) = self.reader.as_mut().filter(|_| self.unread.is_empty()) {
             match reader.next_item().map_err(io::Error::other)? {
-                Some(BackupItem::SnapshotPiece(piece)) => self.1.extend(piece),
-                _ => self.0 = None,
+                Some(BackupItem::SnapshotPiece(piece)) => self.unread.extend(piece),
+                _ => self.reader = None,
             }
         }
-        self.1.read(out)
+        self.unread.read(out)
     }
 }
 
@@ -381,9 +391,9 @@ pub struct BackupWriter {
     committed: (u64, i64),
     /// The header that was written last.
     header: Vec<u8>,
-    /// Bytes that are written.
+    /// The number of bytes written, committed or not.
     length: u64,
-    /// The payload of the next frame.
+    /// The kind and the payload of the next frame.
     kind: u8,
     payload: Vec<u8>,
 }
@@ -395,17 +405,17 @@ impl BackupWriter {
         if let Ok(leftover) = fs::symlink_metadata(path) {
             // Fails if another backup is still writing the file.
             let _lock = leftover.is_file().then(|| Self::lock(path, false)).transpose()?;
-            fs::remove_file(path).map_err(|error| BackupFault::Write(error).of(path))?;
+            fs::remove_file(path).map_err(|error| BackupFault::Write(error).at_path(path))?;
         }
         Self::lock(path, true)?.start(description)
     }
 
     /// Begins a backup in an empty file that has no name. Errors call it `label`.
     pub fn create_unnamed(file: File, label: &Path, description: &str) -> Result<Self, BackupError> {
-        Self { is_unnamed: true, ..Self::of(file, label) }.start(description)
+        Self { is_unnamed: true, ..Self::new(file, label) }.start(description)
     }
 
-    fn of(file: File, path: &Path) -> Self {
+    fn new(file: File, path: &Path) -> Self {
         let (path, header, length) = (path.to_owned(), header(0, 0), HEADER_BYTES as u64);
         Self {
             path,
@@ -427,40 +437,41 @@ impl BackupWriter {
         Ok(self)
     }
 
-    /// Goes on with the backup at `path`, after it was verified. Returns its last span, too.
+    /// Verifies the backup at `path`, and opens it for appending. Returns its last span, too.
     pub fn resume(path: &Path, on_offset: impl Fn(u64)) -> Result<(Self, BackupSpan), BackupError> {
-        let mut this = Self::lock(path, false)?;
+        let mut writer = Self::lock(path, false)?;
         let mut reader = BackupReader::open(path)?;
         let mut index = reader.index(on_offset);
         index.damage.map_or(Ok(()), Err)?;
-        this.committed = (reader.length, reader.time_ms);
-        this.header = header(reader.length, reader.time_ms);
-        this.roll_back()?;
-        Ok((this, index.spans.pop().expect("a whole backup has a span")))
+        writer.committed = (reader.length, reader.time_ms);
+        writer.header = header(reader.length, reader.time_ms);
+        writer.roll_back()?;
+        Ok((writer, index.spans.pop().expect("a whole backup has a span")))
     }
 
     fn lock(path: &Path, is_new: bool) -> Result<Self, BackupError> {
         let opened = File::options().read(true).write(true).create_new(is_new).mode(0o600).open(path);
-        let file = opened.map_err(|error| BackupFault::Write(error).of(path))?;
+        let file = opened.map_err(|error| BackupFault::Write(error).at_path(path))?;
         // If the file system does not support locks, continue without one.
         if let Err(TryLockError::WouldBlock) = file.try_lock() {
-            return Err(BackupFault::Busy.of(path));
+            return Err(BackupFault::Busy.at_path(path));
         }
-        Ok(Self::of(file, path))
+        Ok(Self::new(file, path))
     }
 
-    /// Keeps writers away from the file at `path`, if there is one, while the result lives. For a file that is to be replaced: its
-    /// writer would go on without a name.
+    /// Locks writers out of the file at `path`, if it exists, until the result is dropped. Call it before
+    /// replacing the file: its writer would otherwise continue in an unlinked file.
     pub fn exclude_writers(path: &Path) -> Result<Option<File>, BackupError> {
         match File::open(path) {
             Ok(file) if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) => {
-                Err(BackupFault::Busy.of(path))
+                Err(BackupFault::Busy.at_path(path))
             }
             opened => Ok(opened.ok()),
         }
     }
 
-    /// Whether somebody has deleted, emptied or overwritten the file. One that was only renamed is still a backup.
+    /// Whether another program has deleted, truncated or overwritten the file. A renamed file is still a
+    /// backup.
     fn is_lost(&self) -> io::Result<bool> {
         let own = self.file.metadata()?;
         // Some file systems count no links.
@@ -474,7 +485,7 @@ impl BackupWriter {
     }
 
     fn failed(&self, error: io::Error) -> BackupError {
-        BackupFault::Write(error).of(&self.path)
+        BackupFault::Write(error).at_path(&self.path)
     }
 
     /// The number of committed bytes.
@@ -485,7 +496,7 @@ impl BackupWriter {
     /// Copies the plain bytes of a snapshot, and verifies them on the way. [`put_base`](Self::put_base) completes it.
     ///
     /// # Errors
-    /// The outer one is of the backup, the inner one of the snapshot.
+    /// The outer error concerns the backup file. The inner error means that the snapshot is invalid.
     pub fn put_snapshot(
         &mut self,
         plain: impl Read,
@@ -514,7 +525,7 @@ impl BackupWriter {
         Ok(())
     }
 
-    /// Makes the open frame one of `kind` that has space left.
+    /// Starts a new frame, unless the current one is of this `kind` and has space left.
     fn begin(&mut self, kind: u8) -> Result<(), BackupError> {
         if kind != self.kind || self.payload.len() >= FRAME_BYTES {
             self.write_frame().map_err(|error| self.failed(error))?;
@@ -543,7 +554,7 @@ impl BackupWriter {
     /// time.
     pub fn commit(&mut self, current_ms: Option<i64>) -> Result<(), BackupError> {
         if self.is_lost().map_err(|error| self.failed(error))? {
-            return Err(BackupFault::Lost.of(&self.path));
+            return Err(BackupFault::Lost.at_path(&self.path));
         }
         let time_ms = current_ms.unwrap_or(self.committed.1);
         let mut commit = || {
@@ -561,7 +572,7 @@ impl BackupWriter {
         Ok(())
     }
 
-    /// Drops all that was put since the last commit, or since the description.
+    /// Discards the data written since the last commit, or since the description.
     pub fn roll_back(&mut self) -> Result<(), BackupError> {
         self.payload.clear();
         self.length = self.committed.0;
@@ -583,7 +594,7 @@ impl BackupWriter {
     }
 }
 
-/// Puts what is read from it into a backup.
+/// A reader that also copies its bytes into a backup.
 struct Tee<'a, R> {
     input: R,
     out: &'a mut BackupWriter,

@@ -1,8 +1,9 @@
 //! Writes a tree into a data directory, in place of the existing data.
 //!
-//! The new files are written into `version-2/restoring`, and moved up after the old ones were moved aside. A server does not start
-//! while that folder is there (`misnamed`), so an interrupted restore never passes for an empty or an older state. `version-2`
-//! itself stays: it may be a mount point or a link.
+//! The new files are written into `version-2/restoring`, and moved up after the old ones were moved aside. A
+//! server does not start while that folder exists (`recovery/misnamed.rs`), so an interrupted restore is
+//! never mistaken for an empty or an older state. `version-2` itself stays: it may be a mount point or a
+//! link.
 
 use crate::{
     data_dirs::{DataDirs, RESTORING, create_aside, give_to_owner_of, link_or_copy, sync_names},
@@ -22,15 +23,16 @@ use std::{
 use zkfast_tree::Tree;
 use zkfast_wire::{Ensemble, Epoch, OpCode, ServerId, SessionId, Txn, TxnHeader, Zxid};
 
-/// Begins the names of the folders with what a restore has replaced.
+/// The name prefix of the folders that keep the files that a restore has replaced.
 const REPLACED: &str = "before-restore";
 
-/// Whether a reconfig has made these members, so that configuration files may be older.
+/// Whether this membership results from a reconfig. The configuration files may then be outdated.
 pub fn is_reconfigured(members: &Ensemble) -> bool {
     Zxid(members.version).counter() != 0
 }
 
-/// Moves a restored tree on to `first` and closes all its sessions, so that no lock that came back with it has a holder.
+/// Advances a restored tree to the zxid `first` and closes all its sessions, so that no restored lock has a
+/// holder.
 ///
 /// The outcome depends on the arguments alone: each server of an ensemble may do this by itself.
 ///
@@ -38,7 +40,7 @@ pub fn is_reconfigured(members: &Ensemble) -> bool {
 /// The epoch of `first` has fewer zxids left than there are sessions.
 pub fn end_sessions(tree: &mut Tree, first: Zxid) -> Result<(), String> {
     tree.set_last_applied(first);
-    // In the tree, the members of a reconfig would also bind a server of another ensemble.
+    // A reconfigured membership in the tree would also apply to a server of another ensemble.
     if tree.members().is_some_and(|members| is_reconfigured(&members)) {
         tree.set_config("", Zxid::ZERO, 0);
     }
@@ -46,7 +48,7 @@ pub fn end_sessions(tree: &mut Tree, first: Zxid) -> Result<(), String> {
     sessions.sort_unstable();
     for session in sessions {
         let zxid = tree.last_applied().next().ok_or("too many sessions")?;
-        // Its time leaves no trace in the tree.
+        // The time of a closeSession is not stored in the tree.
         let header = TxnHeader { session, cxid: 0, zxid, time_ms: 0, kind: OpCode::CloseSession };
         let mut record = Vec::new();
         Txn::CloseSession { paths: None }.encode_record(&header, &mut record);
@@ -58,13 +60,13 @@ pub fn end_sessions(tree: &mut Tree, first: Zxid) -> Result<(), String> {
 /// The directories of one server, locked.
 pub struct RestoreTarget {
     dirs: DataDirs,
-    /// Of the directory that was there before: new files belong to its owner.
+    /// The metadata of the nearest directory that already existed. New files belong to its owner.
     owner: fs::Metadata,
     _locks: Vec<DirectoryLock>,
 }
 
 impl RestoreTarget {
-    /// Makes the directories where they are missing, and keeps servers out.
+    /// Creates the directories if they are missing, and locks them against servers.
     pub fn open(dirs: DataDirs) -> io::Result<Self> {
         await_vacancy(dirs.distinct()).map_err(io::Error::other)?;
         let absolute = [std::path::absolute(&dirs.snapshots)?, std::path::absolute(&dirs.logs)?];
@@ -79,14 +81,12 @@ impl RestoreTarget {
             give_to_owner_of(&owner, path)?;
             sync_names(&path.with_file_name(""))?;
         }
-        let mut this = Self { dirs, owner, _locks: Vec::new() };
-        let locks =
-            this.dirs.distinct().map(|directory| DirectoryLock::take(directory).map_err(io::Error::other));
-        this._locks = locks.collect::<io::Result<_>>()?;
-        Ok(this)
+        let lock = |directory| DirectoryLock::take(directory).map_err(io::Error::other);
+        let locks = dirs.distinct().map(lock).collect::<io::Result<_>>()?;
+        Ok(Self { dirs, owner, _locks: locks })
     }
 
-    /// All that a restore would move aside.
+    /// The existing files and folders, which a restore would move aside.
     pub fn contents(&self) -> io::Result<Vec<PathBuf>> {
         let mut paths = Vec::new();
         for directory in self.dirs.distinct() {
@@ -131,7 +131,7 @@ impl RestoreTarget {
         options: SnapshotOptions,
     ) -> io::Result<()> {
         let folder = self.dirs.snapshots.join(RESTORING);
-        // Left by an interrupted restore, it must stay: the old files may be half moved.
+        // The folder of an interrupted restore must stay, because the old files may be partly moved.
         let was_there = folder.exists();
         let mut write = || {
             private::create_dir_all(&folder)?;
@@ -155,7 +155,7 @@ impl RestoreTarget {
         })
     }
 
-    /// Puts the staged files in place. Returns the folders with what was there before.
+    /// Puts the staged files in place. Returns the folders that hold the previous files.
     ///
     /// With `keeps_members` the files of the [members](Self::members) stay in place, so that an interrupted restore cannot lose them.
     pub fn commit(&self, id: Option<ServerId>, keeps_members: bool) -> io::Result<Vec<PathBuf>> {
@@ -168,7 +168,8 @@ impl RestoreTarget {
                     let name = path.file_name().unwrap_or_default();
                     let aside = folder.join(name);
                     if keeps_members && (name == member_lines::NAME || name == member_lines::START_NAME) {
-                        // They are replaced by a rename, never rewritten. Not every file system has links.
+                        // A hard link is safe, because these files are replaced by a rename and never
+                        // rewritten.
                         link_or_copy(&path, &aside)?;
                     } else {
                         fs::rename(&path, aside)?;
@@ -178,7 +179,7 @@ impl RestoreTarget {
                 sync_names(&folder)?;
                 folders.push(folder);
             }
-            // All that is here from now on is zkfast's own, so it is purged by default.
+            // From now on, zkfast has written every file here, so default purging applies.
             origin::write(directory)?;
         }
         let staged = self.dirs.snapshots.join(RESTORING);

@@ -1,8 +1,8 @@
 //! The disk operations that the log needs, and their implementation for a real disk.
 //!
-//! The two traits are the lowest level of the segment writer; the code above them does not depend on whether a disk
-//! is real. The crash tests put a simulated one here, which loses unsynced data. With the real one both are compiled
-//! away.
+//! A *segment* is a preallocated log file. The log reaches the disk only through the traits [`Flusher`] and
+//! [`Directory`], so the crash tests can substitute a simulated disk that loses unsynced data. Calls to the
+//! real disk are dispatched statically.
 
 use super::space::{Space, file_system, require_log_memory};
 use crate::{
@@ -27,16 +27,16 @@ use std::{
 };
 use zkfast_config::file_system::{is_unsupported, sync_open_directory};
 
-/// One write of the log. Its memory belongs to the thread that has this.
+/// One write to the log. It owns its buffer until it has completed.
 #[derive(Debug)]
 pub struct LogWrite<F = Arc<SegmentFile>> {
     /// The segment.
     pub file: F,
-    /// Where in it, bytes; whole blocks.
+    /// The offset in the segment, a multiple of the block size.
     pub offset: u64,
-    /// The bytes, from its start.
+    /// The buffer with the data.
     pub half: Half,
-    /// How many of them; whole blocks.
+    /// The number of bytes to write from the start of the buffer, a multiple of the block size.
     pub length: usize,
 }
 
@@ -47,10 +47,10 @@ impl<F> LogWrite<F> {
     }
 }
 
-/// A write that is over, and how many of its bytes were written.
+/// A completed write, and how many of its bytes were written.
 pub type EndedWrite<F = Arc<SegmentFile>> = (LogWrite<F>, io::Result<usize>);
 
-/// Makes the log's writes, one at a time. Lives on the pipeline core.
+/// Performs the log's writes, one at a time. Used on the pipeline's thread.
 pub trait Flusher: Send {
     /// An open segment.
     type File: Clone + Send + std::fmt::Debug;
@@ -62,32 +62,34 @@ pub trait Flusher: Send {
     /// Returns the write if it has finished. Makes no system call.
     fn finished(&mut self) -> Result<Option<EndedWrite<Self::File>>, LogFailure>;
 
-    /// Adds 1 to the eventfd that wakes when a write has finished, at once if one has.
+    /// Arranges for the pipeline's eventfd to be signalled when the write finishes, or now if it has
+    /// finished.
     fn wake_when_finished(&mut self);
 
     /// Waits until the write has finished.
     fn wait(&mut self) -> Result<(), LogFailure>;
 
-    /// The time by which writes are tried again.
+    /// The clock that schedules the retries of a write.
     fn now(&self) -> std::time::Instant {
         std::time::Instant::now()
     }
 }
 
-/// Makes, names and trims segments in one directory. Lives on the helper thread.
+/// Creates, renames and truncates segments in one directory. Used on the preparer's thread
+/// (`log/preparer.rs`).
 pub trait Directory: Send + 'static {
     /// An open segment.
     type File: Clone + Send + 'static;
 
-    /// Makes a new, empty file.
+    /// Creates an empty file.
     fn create(&mut self, name: &str) -> io::Result<Self::File>;
     /// Makes sure that the first `bytes` bytes of the file have space on the disk; they read as zeros.
     fn reserve(&mut self, file: &Self::File, bytes: u64) -> io::Result<()>;
     /// Bytes that the file system has left for this process; quotas are not seen.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// Whether what was reserved can be written again and again without further space.
+    /// Whether reserved blocks can be overwritten without allocating space, unlike with copy-on-write.
     fn overwrites_in_place(&self) -> bool;
-    /// Whether the first write of a place takes one more block and no more flushes than a later one.
+    /// Whether the first write to a block needs no extra flush, only the write of one more block (the inode).
     fn first_write_is_cheap(&self) -> bool {
         false
     }
@@ -101,9 +103,9 @@ pub trait Directory: Send + 'static {
     }
     /// Makes data and size of the file durable.
     fn sync(&mut self, file: &Self::File) -> io::Result<()>;
-    /// Cuts the file to `bytes` bytes.
+    /// Truncates the file to `bytes` bytes.
     fn trim(&mut self, file: &Self::File, bytes: u64) -> io::Result<()>;
-    /// Gives a file its name. Fails if the name is taken.
+    /// Renames a file. Fails if the target exists.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
     /// Makes the names in the directory durable.
     fn sync_names(&mut self) -> io::Result<()>;
@@ -111,7 +113,8 @@ pub trait Directory: Send + 'static {
     fn remove(&mut self, name: &str) -> io::Result<()>;
 }
 
-/// Name of a segment that has none yet. Neither `log.` nor `snapshot.`: other readers of the directory pass it over.
+/// The name prefix of a segment that is not in use yet. It is neither `log.` nor `snapshot.`, so other
+/// readers of the directory ignore the file.
 pub(crate) const PREPARED_PREFIX: &str = "prepared-";
 
 /// Whether a segment with reserved space lies unused in `directory`: a log that is opened there gets that space.
@@ -128,7 +131,8 @@ pub fn has_prepared(directory: &Path) -> bool {
 /// millisecond of them.
 pub const ZERO_CHUNK_BYTES: u64 = 256 * 1024;
 
-/// An open log segment: the same file twice, since O_DSYNC is a property of the opening and zeros need none.
+/// An open log segment. The file is opened twice, because O_DSYNC applies to a descriptor and zeros do not
+/// need it.
 #[derive(Debug)]
 pub struct SegmentFile {
     /// For batches: O_DIRECT where the file system allows it, and O_DSYNC with [`Durability::Dsync`].
@@ -141,10 +145,11 @@ pub struct SegmentFile {
 
 /// The way a batch is made durable.
 ///
-/// O_DSYNC is one request to a device that writes through its cache on demand (FUA) or has none to write back. To any
-/// other the kernel has to send a flush when the write is done, and does so from a worker that is bound to the CPU of
-/// the interrupt; if that is the pipeline's and busy, the flush waits for the end of a time slice: 4 ms measured
-/// (docs/internals/design-decisions.md, "Log writes"). There a linked fsync takes its place, which runs on whichever CPU is free.
+/// An O_DSYNC write is a single request if the device supports FUA or has no write-back cache. On any other
+/// device, the kernel sends a flush after the write, from a worker that is bound to the interrupt's CPU. If
+/// the pipeline keeps that CPU busy, the flush waits for the end of a time slice: 4 ms measured
+/// (docs/internals/design-decisions.md, "Log writes"). Such a device gets a linked fsync instead, which runs
+/// on any free CPU.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Durability {
     /// `forceSync=no`: batches are not synced.
@@ -190,8 +195,8 @@ const BTRFS: u32 = 0x9123_683e;
 const OVERLAYFS: u32 = 0x794c_7630;
 const SMB: [u32; 2] = [0xff53_4d42, 0xfe53_4d42];
 
-/// File systems that write each block to a new place: btrfs, bcachefs, ZFS and NILFS. Space that was
-/// reserved there is space for the first write alone.
+/// File systems that write each block to a new place: btrfs, bcachefs, ZFS and NILFS. Preallocated space
+/// there covers only the first write.
 const COPY_ON_WRITE: [u32; 4] = [BTRFS, 0xca45_1a4e, 0x2fc1_2fc1, 0x3434];
 
 /// When btrfs splits an O_DIRECT write into preallocated space, it can log overlapping extents (seen on Linux
@@ -204,15 +209,15 @@ fn is_direct_io_safe(directory: &Path) -> bool {
 #[derive(Debug)]
 pub struct LogDirectory {
     path: PathBuf,
-    names: File,
+    handle: File,
     durability: Durability,
     /// Whether the files are opened with O_DIRECT.
-    direct: bool,
+    allows_direct_io: bool,
     /// Batches go through the page cache in any case.
     buffers_batches: bool,
-    /// The file system writes each block to a new place, unless it is asked not to.
+    /// The file system uses copy-on-write, unless that is disabled for a file.
     copies_on_write: bool,
-    /// Copy-on-write also applies to the log's files.
+    /// Copy-on-write could not be disabled for the log's files.
     copies_logs: bool,
     /// The inode is written along with the data, and one flush of the disk cache covers both.
     first_write_is_cheap: bool,
@@ -222,16 +227,16 @@ pub struct LogDirectory {
 }
 
 impl LogDirectory {
-    /// Opens `path`, which must exist, and removes what an earlier log had prepared there.
+    /// Opens `path`, which must exist, and removes the unused segments of an earlier log.
     pub fn open(path: &Path, durability: Durability) -> Result<Self, LogError> {
         let io_error = |action| move |source| LogError::Io { action, path: path.to_owned(), source };
-        let names = File::open(path).map_err(io_error("open the log directory"))?;
+        let handle = File::open(path).map_err(io_error("open the log directory"))?;
         let zero_chunk = MmapMut::map_anon(ZERO_CHUNK_BYTES as usize).map_err(io_error("map memory"))?;
         let mut directory = Self {
             path: path.to_owned(),
-            names,
+            handle,
             durability,
-            direct: is_direct_io_safe(path),
+            allows_direct_io: is_direct_io_safe(path),
             buffers_batches: false,
             copies_on_write: copies_on_write(path),
             copies_logs: false,
@@ -241,22 +246,17 @@ impl LogDirectory {
         };
         // Remove these first: on a full disk they occupy the only available space.
         directory.remove_prepared_segments().map_err(io_error("remove a prepared segment"))?;
-        directory.direct &= directory.probe_direct().map_err(io_error("create a file"))?;
+        directory.allows_direct_io &= directory.probe_direct().map_err(io_error("create a file"))?;
         Ok(directory)
     }
 
-    /// Has the batches of all further segments written through the page cache.
+    /// Makes all further segments write their batches through the page cache.
     pub(crate) const fn buffer_batches(&mut self) {
         self.buffers_batches = true;
     }
 
-    /// Whether batches bypass the page cache here.
-    pub(crate) fn is_direct(&self) -> bool {
-        self.direct && !self.buffers_batches
-    }
-
-    /// Whether this file system takes O_DIRECT: tmpfs before Linux 6.6 and some overlays refuse it at open, others
-    /// only at the first write.
+    /// Whether this file system supports O_DIRECT. tmpfs before Linux 6.6 and some overlays refuse it at
+    /// open, others only at the first write.
     fn probe_direct(&mut self) -> io::Result<bool> {
         let name = "probe-direct";
         let _ = self.remove(name);
@@ -279,9 +279,9 @@ impl LogDirectory {
 
     /// Opens the directory again if another program has deleted or moved it.
     fn follow_path(&mut self) -> io::Result<()> {
-        if !is_at(&self.names, &self.path) {
+        if !is_at(&self.handle, &self.path) {
             data_dirs::create_if_missing(&self.path)?;
-            self.names = File::open(&self.path)?;
+            self.handle = File::open(&self.path)?;
         }
         Ok(())
     }
@@ -294,8 +294,8 @@ impl LogDirectory {
         }
     }
 
-    /// Removes every prepared file that an earlier process left; they were never named, so nothing in them was
-    /// reported durable.
+    /// Removes the prepared segments of an earlier process. They were never renamed to `log.*`, so none of
+    /// their records was reported durable.
     fn remove_prepared_segments(&mut self) -> io::Result<()> {
         for entry in std::fs::read_dir(&self.path)? {
             let name = entry?.file_name();
@@ -320,7 +320,8 @@ impl Directory for LogDirectory {
     fn create(&mut self, name: &str) -> io::Result<Self::File> {
         self.follow_path()?;
         let path = self.path.join(name);
-        let flags = open_flags(self.is_direct(), self.durability == Durability::Dsync);
+        let flags =
+            open_flags(self.allows_direct_io && !self.buffers_batches, self.durability == Durability::Dsync);
         let batches = private::create_new(
             OpenOptions::new().read(true).custom_flags(flags),
             &path,
@@ -330,10 +331,10 @@ impl Directory for LogDirectory {
         let zeros = match OpenOptions::new()
             .read(true)
             .write(true)
-            .custom_flags(open_flags(self.direct, false))
+            .custom_flags(open_flags(self.allows_direct_io, false))
             .open(&path)
         {
-            // Deleted already. It is replaced when it is to be named.
+            // Another program has already deleted the file. Its rename will fail, and it is replaced then.
             Err(error) if error.kind() == io::ErrorKind::NotFound => batches.try_clone()?,
             opened => opened?,
         };
@@ -362,7 +363,7 @@ impl Directory for LogDirectory {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let found = rustix::fs::fstatvfs(&self.names)?;
+        let found = rustix::fs::fstatvfs(&self.handle)?;
         Ok(Space::of_disk(&found).within_container(&self.path).free_bytes)
     }
 
@@ -375,7 +376,7 @@ impl Directory for LogDirectory {
     }
 
     fn write_header(&mut self, file: &Self::File) -> io::Result<()> {
-        // The chunk is borrowed for one block of header and is all zeros again before anybody else sees it.
+        // The chunk of zeros serves as an aligned buffer for the header, and is zeroed again afterwards.
         self.zero_chunk[..LOG_HEADER.len()].copy_from_slice(&LOG_HEADER);
         let written = file.zeros.write_all_at(&self.zero_chunk[..BLOCK_BYTES], 0);
         self.zero_chunk[..LOG_HEADER.len()].fill(0);
@@ -386,7 +387,7 @@ impl Directory for LogDirectory {
     fn write_zeros(&mut self, file: &Self::File, offset: u64, bytes: u64) -> io::Result<()> {
         assert!(offset.is_multiple_of(BLOCK_BYTES as u64) && bytes.is_multiple_of(BLOCK_BYTES as u64));
         file.zeros.write_all_at(&self.zero_chunk[..bytes as usize], offset)?;
-        if !self.direct {
+        if !self.allows_direct_io {
             // This hint starts the writeback. Otherwise a whole segment of zeros would reach the disk at
             // once.
             let _ = rustix::fs::fadvise(&file.zeros, 0, None, Advice::DontNeed);
@@ -419,7 +420,7 @@ impl Directory for LogDirectory {
         let (from, to) = (self.path.join(from), self.path.join(to));
         match rustix::fs::renameat_with(rustix::fs::CWD, &from, rustix::fs::CWD, &to, RenameFlags::NOREPLACE)
         {
-            // File systems without the flag (NFS and others): look first. Nobody else writes here, the lock sees to it.
+            // NFS and others lack the flag, so check first. The directory's lock excludes other writers.
             Err(errno) if is_unsupported(&errno.into()) => {
                 if to.try_exists()? {
                     return Err(io::ErrorKind::AlreadyExists.into());
@@ -431,7 +432,7 @@ impl Directory for LogDirectory {
     }
 
     fn sync_names(&mut self) -> io::Result<()> {
-        if self.durability != Durability::None { sync_open_directory(&self.names) } else { Ok(()) }
+        if self.durability != Durability::None { sync_open_directory(&self.handle) } else { Ok(()) }
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {

@@ -1,7 +1,8 @@
-//! Files mapped for reading, and the leases and locks for which no safe call exists.
+//! Read-only file maps, and the file leases and locks (fcntl(2)) that have no safe wrapper.
 //!
-//! Named module for `unsafe`: a map is a slice only as long as nobody cuts or changes the file. The promise rests on the
-//! data directory's lock (one server per directory) and on order: this server cuts a file only when its map is gone.
+//! This module may use `unsafe`. A map is a valid slice only while nobody truncates or changes its file. The
+//! data directory's lock excludes other servers, and this server truncates a file only after dropping its
+//! map.
 //!
 //! Touching a page that the disk cannot read raises SIGBUS, so every page is read before a map is returned.
 
@@ -15,7 +16,7 @@ use std::{
     path::Path,
 };
 
-/// Stands for each byte of an unreadable block of a log. Zeros would pass for the log's end.
+/// Replaces each byte of an unreadable block of a log. Zeros would look like the end of the log.
 pub(crate) const UNREADABLE: u8 = 0xff;
 
 /// A whole file as bytes.
@@ -28,10 +29,10 @@ impl FileMap {
         Self::of(&File::open(path)?)
     }
 
-    /// The same for a file that is open, and that nothing writes any more.
+    /// Like [`Self::open`], for an open file that is no longer written.
     pub(crate) fn of(file: &File) -> io::Result<Self> {
         let map = Self::unchecked(file)?;
-        map.check(file, 0, |_, error| Err(error)).map(|()| map)
+        map.read_pages(file, 0, |_, error| Err(error)).map(|()| map)
     }
 
     /// Maps a log with [`UNREADABLE`] in place of its unreadable pages. Also returns whether all pages are readable.
@@ -39,7 +40,7 @@ impl FileMap {
     pub(crate) fn with_gaps(file: &File, from: usize) -> io::Result<(Self, bool)> {
         let (map, mut is_readable) = (Self::unchecked(file)?, true);
         let (start, bytes) = (map.as_ptr().cast_mut(), rustix::param::page_size());
-        map.check(file, from, |offset, _| {
+        map.read_pages(file, from, |offset, _| {
             is_readable = false;
             let (access, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE | MapFlags::FIXED);
             // SAFETY: the page lies within the map, of which no slice exists. It is unmapped with the map.
@@ -57,7 +58,7 @@ impl FileMap {
     }
 
     /// Reads the pages from `from` on, and calls `on_error` with the offset of each unreadable one.
-    fn check(
+    fn read_pages(
         &self,
         file: &File,
         from: usize,
@@ -111,9 +112,10 @@ pub(crate) fn read_at(file: &File, buffer: &mut [u8], offset: usize) -> io::Resu
     })
 }
 
-/// Takes a lease of this `kind` on the file, and gives it back at once.
+/// Takes a lease of this `kind` on the file, and releases it at once.
 fn try_lease(file: &File, kind: libc::c_int) -> io::Result<()> {
-    // The libc crate lacks it for glibc. If another process opens the file during the lease, SIGIO would end this one.
+    // The libc crate lacks this constant for glibc. It replaces SIGIO by SIGURG: if another process opens the
+    // file during the lease, SIGIO would end this process.
     const F_SETSIG: libc::c_int = 10;
     [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, kind), (libc::F_SETLEASE, libc::F_UNLCK)]
         .into_iter()
@@ -130,8 +132,8 @@ pub(crate) fn is_only_descriptor(file: &File) -> bool {
 }
 
 /// Whether a process of any user or container has the file open for writing. Only then does the kernel refuse
-/// a read lease. `None` for another user's file, and on file systems such as NFS, which have other reasons to
-/// refuse, or other ways to the file.
+/// a read lease. `None` for another user's file, and on file systems such as NFS, which refuse leases for
+/// other reasons, or have writers that this kernel does not see.
 pub(crate) fn is_open_for_writing(file: &File) -> Option<bool> {
     /// Values of `f_type` in statfs(2): ext4, XFS, btrfs, ZFS and tmpfs.
     const LOCAL: [u32; 5] = [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0x0102_1994];
@@ -160,13 +162,13 @@ pub(crate) fn lock_far_byte(file: &File) -> io::Result<()> {
     control_lock(file, libc::F_OFD_SETLK, &mut far_byte(libc::F_WRLCK))
 }
 
-/// Whether another open file description has that lock.
+/// Whether another open file description holds the lock of [`lock_far_byte`].
 pub(crate) fn is_far_byte_locked(file: &File) -> bool {
     let mut lock = far_byte(libc::F_RDLCK);
     control_lock(file, libc::F_OFD_GETLK, &mut lock).is_ok() && lock.l_type != libc::F_UNLCK as libc::c_short
 }
 
-/// Waits until that lock is free, and takes a shared one.
+/// Waits until the lock of [`lock_far_byte`] is free, and takes a shared lock.
 pub(crate) fn await_far_byte(file: &File) -> io::Result<()> {
     control_lock(file, libc::F_OFD_SETLKW, &mut far_byte(libc::F_RDLCK))
 }

@@ -1,18 +1,19 @@
 //! `txnLogWriter=mmap`: copies each batch into a mapping of the log file, and flushes the file with io_uring.
 //!
-//! A copy can block in a page fault, so it runs wherever a blocking write would: see [`Writer`]. A plain
-//! write replaces it for the first batch of a file, beyond the preallocated size, and after a failed page
-//! fault. That write reports the error of a full or broken disk.
+//! A copy can block in a page fault, so a [`Writer`] performs it like a blocking write. A plain write
+//! replaces it for the first batch of a file, beyond the preallocated size, and after a failed page fault.
+//! That write reports the error of a full or broken disk.
 //!
 //! # The order of the stores
-//! A kill can interrupt a copy at any byte, but recovery expects whole sectors. So two fields come last, each
-//! in one instruction:
+//! Each batch ends with a *flush mark*, which records where the batch begins and ends (`log/segment.rs`). A
+//! kill can interrupt a copy at any byte, but recovery expects whole sectors. So two fields are stored last,
+//! each in one instruction:
 //! 1. The length of the first record. While it is 0, every reader stops before the batch, Apache's included.
 //! 2. The bytes that replace the previous flush mark. While that mark exists, recovery takes any bad record
 //!    after it for a torn flush (`log/tail.rs`, rows 2 and 4).
 
 use super::{
-    DueWrite,
+    Due,
     disk::{EndedWrite, LogWrite, SegmentFile},
     ring::Ring,
     write_back::WriteBack,
@@ -38,10 +39,10 @@ const READ_AHEAD_BYTES: u64 = 1 << 20;
 /// The largest folio of the page cache, with pages of 4 KiB.
 const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
-/// Within a record.
+/// The position of the length field within a record.
 const LENGTH_FIELD: Range<usize> = 8..12;
 
-/// The two stages of a write.
+/// The two stages of a write: the copy into the mapping, and the flush of the file.
 pub(super) struct MappedWriter {
     pub(super) copies: Writer,
     /// `None` if a write needs no flush, or if the first stage flushes because io_uring is unavailable.
@@ -53,10 +54,10 @@ impl MappedWriter {
         self.flushes.as_mut().filter(|ring| ring.is_busy())
     }
 
-    pub(super) fn take_due(&mut self) -> Option<DueWrite> {
+    pub(super) fn take_due(&mut self) -> Option<Due> {
         match self.busy_ring() {
-            Some(ring) => ring.take_due().map(DueWrite::of_call),
-            None => self.copies.take_due().map(DueWrite::of_write),
+            Some(ring) => ring.take_due().map(Due::Call),
+            None => self.copies.take_due().map(Due::Write),
         }
     }
 
@@ -101,11 +102,11 @@ pub(super) enum AfterCopy {
     LeaveToRing,
     /// A blocking flush.
     Flush,
-    /// `forceSync=no`.
+    /// With `forceSync=no`, a background thread flushes them.
     WriteBack(WriteBack),
 }
 
-/// The first stage.
+/// Performs the first stage of a write, the copy.
 #[derive(Debug)]
 pub(super) struct Copier {
     segment: Option<MappedSegment>,
@@ -182,8 +183,9 @@ impl MappedSegment {
         Some((WriteMap::new(&self.file.batches, range.clone(), self.is_in_memory).ok()?, range))
     }
 
-    /// The kernel's own readahead makes large folios, and each flush would write a whole one. So this also
-    /// drops those that another reader of the file, such as tar, has left. Only a whole folio can be dropped.
+    /// The kernel's own readahead makes large folios, and each flush would write a whole one. So this
+    /// function reads ahead itself. It also drops the large folios that another reader, such as tar, has
+    /// left. Only a whole folio can be dropped.
     fn read_ahead(&mut self, batch_end: u64) {
         while !self.is_in_memory && self.read_ahead_end < batch_end + READ_AHEAD_BYTES {
             let dropped_bytes = READ_AHEAD_STEP + FOLIO_BYTES_MAX;
@@ -201,13 +203,13 @@ fn stores(mark: FlushMark, offset: u64) -> [CopyStep; 6] {
     let [begin, end, old_mark, new_mark] =
         [mark.begin, mark.end, FlushMark::offset(mark.begin), FlushMark::offset(mark.end)]
             .map(|position| (position - offset) as usize);
-    let behind_old_mark = old_mark + MARK_BYTES;
+    let after_old_mark = old_mark + MARK_BYTES;
     [
         CopyStep::Bytes(begin..begin + LENGTH_FIELD.start),
         CopyStep::Bytes(begin + LENGTH_FIELD.end..end.min(old_mark)),
         // These two are empty if the batch ends in the block of the old mark.
-        CopyStep::Bytes(behind_old_mark..end.max(behind_old_mark)),
-        CopyStep::Bytes(new_mark.max(behind_old_mark)..new_mark + MARK_BYTES),
+        CopyStep::Bytes(after_old_mark..end.max(after_old_mark)),
+        CopyStep::Bytes(new_mark.max(after_old_mark)..new_mark + MARK_BYTES),
         CopyStep::Length(begin + LENGTH_FIELD.start),
         CopyStep::Mark(old_mark),
     ]

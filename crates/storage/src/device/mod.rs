@@ -8,8 +8,9 @@
 //! | any other | has its own thread | threads; short writes the pipeline itself, while the disk is fast |
 //! | any other | shares it with clients | the ring, with a linked fsync |
 //!
-//! Threads perform the writes if io_uring is unavailable, or if a seccomp filter forbids it. Configuration keys can
-//! force each method. The reasons are in docs/internals/design-decisions.md, "Log writes".
+//! "The ring" is the log's io_uring instance. Threads perform the writes if io_uring is unavailable, or if a
+//! seccomp filter forbids it. `txnLogWriter` can force each method. The reasons are in
+//! docs/internals/design-decisions.md, "Log writes".
 
 pub mod disk;
 #[allow(unsafe_code)]
@@ -38,11 +39,12 @@ use std::{
     sync::Arc,
 };
 use write_back::WriteBack;
-use writer::{ShortWrite, Writer};
+use writer::{ShortWrite, Writer, signal};
 use zkfast_config::log_writes::LogWay;
 
-/// Up to so many bytes, some 80 records of 200 bytes, a pipeline with its own thread makes a write itself rather than wake a log
-/// thread. A longer one comes with many requests behind it: then there is work to do meanwhile.
+/// A pipeline with its own thread performs a write of up to this size (about 80 records of 200 bytes) itself,
+/// instead of waking the log thread. A longer write means that many requests are queued, which the pipeline
+/// can handle meanwhile.
 pub const IN_PLACE_BYTES_MAX: usize = 16 * 1024;
 
 /// Performs the writes of a log. Its `Display` output describes the write method.
@@ -52,12 +54,12 @@ pub struct LogDevice {
     is_busy: bool,
     /// The write of a mapped log that `wait` has completed, until `finished` returns it.
     awaited: Option<EndedWrite>,
-    /// See [`LogConfig::writes_in_place`].
+    /// The caller performs short writes and io_uring's system calls, which it gets from [`Self::take_due`].
     is_in_place: bool,
     /// Whether the batches stay in the page cache until a background flush.
     pub(crate) is_buffered: bool,
     /// Why io_uring is unavailable, although it would suit this disk.
-    refusal: Option<io::Error>,
+    ring_error: Option<io::Error>,
     pub(crate) wake: Arc<OwnedFd>,
     pub(crate) durability: Durability,
 }
@@ -68,7 +70,8 @@ enum Engine {
     Mapped(MappedWriter),
 }
 
-/// A system call that the log leaves to the pipeline's thread, which makes it where nobody waits for that thread.
+/// A system call that may block. The log leaves it to the pipeline's thread, which makes it at a point where
+/// the standby thread can take over.
 #[must_use = "the log waits for it"]
 pub struct DueWrite(Due);
 
@@ -78,15 +81,7 @@ enum Due {
 }
 
 impl DueWrite {
-    const fn of_call(call: RingCall) -> Self {
-        Self(Due::Call(call))
-    }
-
-    const fn of_write(write: ShortWrite) -> Self {
-        Self(Due::Write(write))
-    }
-
-    /// Takes a tenth of a millisecond, or as long as the disk hangs. The log may be used by another thread meanwhile.
+    /// Takes 0.1 ms, or as long as the disk hangs. The log may be used by another thread meanwhile.
     pub fn perform(self) {
         match self.0 {
             Due::Call(call) => call.perform(),
@@ -95,8 +90,8 @@ impl DueWrite {
     }
 }
 
-/// The table above.
-fn choose(config: &LogConfig, writes_through: bool) -> LogWay {
+/// Chooses the write method by the table in this file's header.
+fn choose_method(config: &LogConfig, writes_through: bool) -> LogWay {
     let suits_ring = writes_through && config.force_sync || !config.writes_in_place;
     config.way.unwrap_or(if suits_ring { LogWay::Ring } else { LogWay::Threads })
 }
@@ -114,43 +109,44 @@ fn faults_lock_only_their_mapping() -> bool {
     numbers.take(2).cmp([6_u32, 7]).is_ge()
 }
 
+fn no_thread(source: io::Error) -> LogError {
+    LogError::Helper { source }
+}
+
 impl LogDevice {
-    /// Sets up what suits the disk of the log. `wake` is an eventfd; it is duplicated.
+    /// Sets up the write method that suits the log's disk. `wake` is the pipeline's eventfd, and is
+    /// duplicated. `halves` are the log's two write buffers.
     ///
     /// # Errors
-    /// [`LogError`]: no thread, no file descriptor, or no ring where one is forced.
+    /// If a thread or a file descriptor is unavailable, or io_uring is although `txnLogWriter` requires it.
     pub fn open(config: &LogConfig, wake: RawFd, halves: &mut [Half; 2]) -> Result<Self, LogError> {
         if config.way == Some(LogWay::Mapped) {
             return Self::open_mapped(config, wake, halves);
         }
         let wake = duplicate(wake)?;
         if suits_buffering(config) {
-            return Self::open_buffered(config, wake).map_err(|source| LogError::Helper { source });
+            let write_back = Box::new(WriteBack::start().map_err(no_thread)?);
+            let engine =
+                Engine::Threads(Writer::start(Arc::clone(&wake), Some(write_back)).map_err(no_thread)?);
+            return Ok(Self { is_buffered: true, ..Self::new(engine, config, wake, Durability::None) });
         }
         let writes_through = writes_through(&config.log_dir);
-        let way = choose(config, writes_through);
-        let (engine, refusal) = match (way == LogWay::Ring).then(|| Ring::new(Arc::clone(&wake), halves)) {
+        let way = choose_method(config, writes_through);
+        let (engine, ring_error) = match (way == LogWay::Ring).then(|| Ring::new(Arc::clone(&wake), halves)) {
             Some(Ok(ring)) => (Engine::Ring(ring), None),
             Some(Err(source)) if config.way.is_some() => return Err(LogError::Ring { source }),
             refused => {
-                let writer =
-                    Writer::start(Arc::clone(&wake), None).map_err(|source| LogError::Helper { source })?;
+                let writer = Writer::start(Arc::clone(&wake), None).map_err(no_thread)?;
                 (Engine::Threads(writer), refused.and_then(Result::err))
             }
         };
         let durability = match engine {
             _ if !config.force_sync => Durability::None,
             Engine::Ring(_) if !writes_through => Durability::Fsync,
-            // No worker of the kernel's takes part in these.
+            // A thread, or a device that writes through, needs no kernel worker for O_DSYNC.
             _ => Durability::Dsync,
         };
-        Ok(Self { refusal, ..Self::of(engine, config, wake, durability) })
-    }
-
-    /// Fails if a thread cannot start.
-    fn open_buffered(config: &LogConfig, wake: Arc<OwnedFd>) -> io::Result<Self> {
-        let writer = Writer::start(Arc::clone(&wake), Some(Box::new(WriteBack::start()?)))?;
-        Ok(Self { is_buffered: true, ..Self::of(Engine::Threads(writer), config, wake, Durability::None) })
+        Ok(Self { ring_error, ..Self::new(engine, config, wake, durability) })
     }
 
     /// As [`Self::open`], for `txnLogWriter=mmap`.
@@ -165,7 +161,6 @@ impl LogDevice {
             return Self::open(&LogConfig { way: None, ..config.clone() }, wake, halves);
         }
         let wake = duplicate(wake)?;
-        let no_thread = |source| LogError::Helper { source };
         let is_in_memory = is_in_memory(&config.log_dir);
         if !is_in_memory && !faults_lock_only_their_mapping() {
             log::warn!(
@@ -173,7 +168,7 @@ impl LogDevice {
                  affected. Remove that setting, or upgrade the kernel"
             );
         }
-        let (after, flushes, refusal) = if is_in_memory {
+        let (after, flushes, ring_error) = if is_in_memory {
             (AfterCopy::StayInMemory, None, None)
         } else if !config.force_sync {
             (AfterCopy::WriteBack(WriteBack::start().map_err(no_thread)?), None, None)
@@ -187,10 +182,10 @@ impl LogDevice {
             Writer::start(Arc::clone(&wake), Some(Box::new(Copier::new(after)))).map_err(no_thread)?;
         let engine = Engine::Mapped(MappedWriter { copies, flushes });
         let durability = if config.force_sync { Durability::Dsync } else { Durability::None };
-        Ok(Self { refusal, ..Self::of(engine, config, wake, durability) })
+        Ok(Self { ring_error, ..Self::new(engine, config, wake, durability) })
     }
 
-    fn of(engine: Engine, config: &LogConfig, wake: Arc<OwnedFd>, durability: Durability) -> Self {
+    fn new(engine: Engine, config: &LogConfig, wake: Arc<OwnedFd>, durability: Durability) -> Self {
         let is_in_place = config.writes_in_place;
         Self {
             engine,
@@ -198,7 +193,7 @@ impl LogDevice {
             awaited: None,
             is_in_place,
             is_buffered: false,
-            refusal: None,
+            ring_error: None,
             wake,
             durability,
         }
@@ -210,15 +205,16 @@ impl LogDevice {
 
     /// The system call that the caller must perform, if there is one.
     pub fn take_due(&mut self) -> Option<DueWrite> {
-        match &mut self.engine {
-            Engine::Ring(ring) => ring.take_due().map(DueWrite::of_call),
-            Engine::Threads(writer) => writer.take_due().map(DueWrite::of_write),
+        let due = match &mut self.engine {
+            Engine::Ring(ring) => ring.take_due().map(Due::Call),
+            Engine::Threads(writer) => writer.take_due().map(Due::Write),
             Engine::Mapped(mapped) => mapped.take_due(),
-        }
+        };
+        due.map(DueWrite)
     }
 
-    /// Makes the call that is due, unless that is left to the pipeline's thread.
-    fn call(&mut self) {
+    /// Performs the pending system call now, unless the caller takes it with [`Self::take_due`].
+    fn perform_due(&mut self) {
         if !self.is_in_place
             && let Some(due) = self.take_due()
         {
@@ -236,7 +232,7 @@ impl fmt::Display for LogDevice {
             Engine::Mapped(MappedWriter { flushes: Some(_), .. }) => "mmap and io_uring",
             Engine::Mapped(_) => "mmap",
         })?;
-        if let Some(why) = &self.refusal {
+        if let Some(why) = &self.ring_error {
             write!(f, " (no io_uring: {})", why.kind())?;
         }
         write!(f, " with 1 write in flight")
@@ -259,13 +255,13 @@ impl Flusher for LogDevice {
             Engine::Ring(ring) => ring.queue(write)?,
             Engine::Threads(writer) | Engine::Mapped(MappedWriter { copies: writer, .. }) => {
                 match is_in_place && writer.is_fast() {
-                    true => writer.leave(write),
+                    true => writer.keep_for_caller(write),
                     false => writer.submit(write),
                 }
             }
         }
         self.is_busy = true;
-        self.call();
+        self.perform_due();
         Ok(())
     }
 
@@ -276,14 +272,14 @@ impl Flusher for LogDevice {
             Engine::Mapped(mapped) => mapped.take()?,
         };
         // Submit the flush of a copy, or a write that the kernel did not accept earlier.
-        self.call();
+        self.perform_due();
         self.is_busy &= ended.is_none();
         Ok(ended.or_else(|| self.awaited.take()))
     }
 
     fn wake_when_finished(&mut self) {
         match &mut self.engine {
-            _ if self.awaited.is_some() => _ = rustix::io::write(&*self.wake, &1_u64.to_ne_bytes()),
+            _ if self.awaited.is_some() => signal(&self.wake),
             Engine::Ring(ring) => ring.wake_when_finished(),
             Engine::Threads(writer) => writer.wake_when_finished(),
             Engine::Mapped(mapped) => mapped.wake_when_finished(),
@@ -313,7 +309,7 @@ mod tests {
     fn write_method_suits_the_disk() {
         let check = |writes_through, writes_in_place, expected| {
             let config = LogConfig { writes_in_place, ..LogConfig::new("") };
-            assert_eq!(choose(&config, writes_through), expected);
+            assert_eq!(choose_method(&config, writes_through), expected);
         };
         check(true, true, LogWay::Ring);
         check(false, true, LogWay::Threads);

@@ -1,15 +1,15 @@
 //! Writes the log through io_uring, one write at a time. A completion wakes the pipeline.
 //!
-//! Lives on the pipeline core. Named module for `unsafe`: the kernel reads memory that Rust must not free or change
-//! meanwhile. The promise rests on ownership: a [`Half`] that is being written belongs to the ring, is given back only
-//! with its completion, and dropping the ring waits for it.
+//! Used on the pipeline's thread. This module may use `unsafe`, because the kernel reads a write buffer
+//! ([`Half`]) that Rust must not free or change meanwhile. Ownership guarantees that: the ring owns the
+//! buffer until the write's completion, and dropping the ring waits for that completion.
 //!
-//! Plain ring flags on purpose: with COOP_TASKRUN or DEFER_TASKRUN a completion shows up only after a system call,
-//! and this ring is polled from user space while the pipeline is busy.
+//! The ring has no setup flags. With COOP_TASKRUN or DEFER_TASKRUN, a completion appears only after a system
+//! call, but a busy pipeline polls this ring from user space.
 
 use super::{
     disk::{Durability, EndedWrite, LogWrite},
-    writer::write_from,
+    writer::{signal, write_from},
 };
 use crate::log::{
     failure::{LogError, LogFailure},
@@ -33,21 +33,21 @@ const SYNC: u64 = 1;
 
 /// The log's own ring.
 pub(crate) struct Ring {
-    kernel: Arc<Kernel>,
+    shared: Arc<SharedRing>,
     wake: Arc<OwnedFd>,
     in_flight: Option<InFlightWrite>,
 }
 
 /// The state that a [`RingCall`] shares with the ring. Only the ring touches the queues.
-struct Kernel {
+struct SharedRing {
     ring: IoUring,
-    /// A [`RingCall`] is under way. It holds the kernel's lock of the ring, so a second one would hang with it.
+    /// A [`RingCall`] is under way. It holds the kernel's lock of the ring, so a second call would block too.
     is_called: AtomicBool,
     failure: OnceLock<LogFailure>,
 }
 
-impl Kernel {
-    /// Hands over what is queued, and waits for so many completions.
+impl SharedRing {
+    /// Submits the queued entries, and waits for this number of `completions`.
     fn enter(&self, completions: usize) {
         let Err(error) = self.ring.submit_and_wait(completions) else { return };
         // After these errors, unsubmitted entries stay queued and are submitted by the next call.
@@ -62,7 +62,7 @@ impl Kernel {
 }
 
 /// The system call that starts the queued write. It does not wait for it, but may block in a file system that is frozen.
-pub(crate) struct RingCall(Arc<Kernel>);
+pub(crate) struct RingCall(Arc<SharedRing>);
 
 impl RingCall {
     pub(crate) fn perform(self) {
@@ -81,16 +81,18 @@ struct InFlightWrite {
 }
 
 impl InFlightWrite {
-    fn is_over(&self) -> bool {
+    fn is_complete(&self) -> bool {
         self.written.is_some() && self.synced.is_some()
     }
 
-    /// A failed or short write cancels the fsync, and it is the write that tells why.
+    /// The outcome of the write. A failed or short write cancels its fsync, so the write's result is checked
+    /// first.
     fn end(self) -> EndedWrite {
         let (written, synced) = (self.written.expect("it is over"), self.synced.expect("it is over"));
         let was_not_started = |result: i32| matches!(-result, libc::ECANCELED | libc::EAGAIN | libc::EINTR);
         let outcome = match usize::try_from(written) {
-            // The kernel had no worker for it, at a limit on threads for example. That says nothing of the disk.
+            // The kernel had no worker for it, at a limit on threads for example. That is no error of the
+            // disk.
             Err(_) if was_not_started(written) => write_from(&self.write, 0),
             Err(_) => Err(io::Error::from_raw_os_error(-written)),
             // Write the remainder to get the error code. Blocking this thread is acceptable: short writes occur only on a full
@@ -105,9 +107,10 @@ impl InFlightWrite {
 }
 
 impl Ring {
-    /// Sets up the ring and registers the halves' memory. Each completion adds to `wake`, an eventfd.
+    /// Sets up the ring and registers the two write buffers. Each completion signals the eventfd `wake`.
     ///
-    /// Where the memory cannot be registered (RLIMIT_MEMLOCK), plain writes are used: a little slower, as right.
+    /// Where the memory cannot be registered (RLIMIT_MEMLOCK), unregistered writes are used, which are
+    /// slightly slower.
     pub(crate) fn new(wake: Arc<OwnedFd>, halves: &mut [Half; 2]) -> io::Result<Self> {
         check_seccomp()?;
         let ring = IoUring::new(ENTRIES)?;
@@ -126,16 +129,17 @@ impl Ring {
         // through the index stored in the half that owns the memory, while the ring owns that half.
         if unsafe { ring.submitter().register_buffers(&vectors) }.is_ok() {
             for (half, index) in halves.iter_mut().zip(0..) {
-                half.set_registered(index);
+                half.registered = Some(index);
             }
         }
-        let kernel = Arc::new(Kernel { ring, is_called: AtomicBool::new(false), failure: OnceLock::new() });
-        Ok(Self { kernel, wake, in_flight: None })
+        let shared =
+            Arc::new(SharedRing { ring, is_called: AtomicBool::new(false), failure: OnceLock::new() });
+        Ok(Self { shared, wake, in_flight: None })
     }
 
     fn queued(&mut self) -> squeue::SubmissionQueue<'_> {
         // SAFETY: no other view of this queue exists: it is made here alone, and borrows the ring exclusively.
-        unsafe { self.kernel.ring.submission_shared() }
+        unsafe { self.shared.ring.submission_shared() }
     }
 
     /// Queues a write for the next [`RingCall`].
@@ -143,7 +147,7 @@ impl Ring {
         let bytes = u32::try_from(write.length)
             .map_err(|_| ring_failure("write more than 4 GiB at once", io::ErrorKind::FileTooLarge.into()))?;
         let (file, memory) = (types::Fd(write.file.batches.as_raw_fd()), write.bytes().as_ptr());
-        let entry = match write.half.registered() {
+        let entry = match write.half.registered {
             Some(index) => opcode::WriteFixed::new(file, memory, bytes, index).offset(write.offset).build(),
             None => opcode::Write::new(file, memory, bytes).offset(write.offset).build(),
         };
@@ -173,48 +177,48 @@ impl Ring {
         assert!(pushed.is_ok(), "all that may be in flight fits into {ENTRIES} entries");
     }
 
-    /// The call that starts what is queued, if there is anything; the caller must make it.
+    /// The system call that submits the queued entries, if there are any. The caller must perform it.
     pub(crate) fn take_due(&mut self) -> Option<RingCall> {
-        let is_due = !self.queued().is_empty() && !self.kernel.is_called.swap(true, Ordering::Acquire);
-        is_due.then(|| RingCall(Arc::clone(&self.kernel)))
+        let is_due = !self.queued().is_empty() && !self.shared.is_called.swap(true, Ordering::Acquire);
+        is_due.then(|| RingCall(Arc::clone(&self.shared)))
     }
 
-    /// Takes what the completion queue holds.
+    /// Drains the completion queue into `in_flight`.
     fn reap(&mut self) {
         // SAFETY: no other view of this queue exists: it is made here alone, while the ring is borrowed exclusively.
-        for completion in unsafe { self.kernel.ring.completion_shared() } {
-            let flight = self.in_flight.as_mut().expect("a completion belongs to a write in flight");
+        for completion in unsafe { self.shared.ring.completion_shared() } {
+            let pending = self.in_flight.as_mut().expect("a completion belongs to a write in flight");
             let result =
-                if completion.user_data() == SYNC { &mut flight.synced } else { &mut flight.written };
+                if completion.user_data() == SYNC { &mut pending.synced } else { &mut pending.written };
             assert!(result.replace(completion.result()).is_none());
         }
     }
 
-    /// A write that is over.
+    /// Returns the write if it has completed.
     pub(crate) fn take(&mut self) -> Result<Option<EndedWrite>, LogFailure> {
-        self.kernel.fail_if_failed()?;
+        self.shared.fail_if_failed()?;
         self.reap();
-        Ok(self.in_flight.take_if(|flight| flight.is_over()).map(InFlightWrite::end))
+        Ok(self.in_flight.take_if(|pending| pending.is_complete()).map(InFlightWrite::end))
     }
 
-    /// Wakes for a write that is over already: its own wake-up may have been used up by a look at the sockets.
+    /// Signals the eventfd if the write has already completed. The kernel's own signal may have been consumed
+    /// while the pipeline polled its sockets.
     pub(crate) fn wake_when_finished(&mut self) {
         self.reap();
-        if self.in_flight.as_ref().is_some_and(InFlightWrite::is_over) {
-            // If the eventfd counter is saturated, the write fails but the waiting thread still wakes.
-            let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
+        if self.in_flight.as_ref().is_some_and(InFlightWrite::is_complete) {
+            signal(&self.wake);
         }
     }
 
-    /// Waits until the write is over.
+    /// Waits until the write has completed.
     pub(crate) fn wait(&mut self) -> Result<(), LogFailure> {
         loop {
             self.reap();
-            if self.in_flight.as_ref().is_none_or(InFlightWrite::is_over) {
+            if self.in_flight.as_ref().is_none_or(InFlightWrite::is_complete) {
                 return Ok(());
             }
-            self.kernel.enter(1);
-            self.kernel.fail_if_failed()?;
+            self.shared.enter(1);
+            self.shared.fail_if_failed()?;
         }
     }
 }
@@ -261,7 +265,7 @@ fn child_survives_calls() -> bool {
     }
 }
 
-/// The log's own descriptor of the eventfd that wakes.
+/// Duplicates the pipeline's eventfd for the log.
 pub(crate) fn duplicate(wake: RawFd) -> Result<Arc<OwnedFd>, LogError> {
     // SAFETY: the caller owns `wake` and keeps it open during this call; it is duplicated before we return.
     let wake = unsafe { BorrowedFd::borrow_raw(wake) }.try_clone_to_owned();
@@ -277,7 +281,7 @@ mod tests {
     use super::*;
     use crate::device::disk::{Directory, LogDirectory};
 
-    /// Danger: a limit on threads ends the server; or an error of the disk is tried again, and seems to be gone.
+    /// Danger: a limit on threads ends the server; or a disk error is retried, and the retry hides it.
     #[test]
     fn unstarted_write_is_retried_and_failed_write_is_not() {
         let check = |written, synced, expected, file_bytes| {

@@ -1,49 +1,48 @@
 //! The size and the free space of a directory's file system.
 //!
-//! A container is charged for its files on a tmpfs, and is killed long before the tmpfs is full. So the space
-//! there ends with the container's memory. Other programs in the container reduce the space for history. They
-//! fail a write only if the server has [`FILE_BYTES_MIN`] of files, and more would make the kernel kill a
-//! process.
+//! Files on a tmpfs count against a container's memory limit, so the container is killed long before the
+//! tmpfs is full. The space on a tmpfs is therefore limited by the container's memory. Memory that other
+//! programs use reduces the space for *history*: old snapshots and logs that recovery does not need. It makes
+//! a write fail only if the server already has [`FILE_BYTES_MIN`] of files, and more would make the kernel
+//! kill a process.
 
 use crate::DataDirs;
 use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path, sync::OnceLock};
 use zkfast_config::ContainerMemory;
 
-/// The directories of the server that owns this process, and with it the container's memory.
+/// The directories of this process's server. Their tmpfs files count as its own part of the container's
+/// memory.
 static OWN_DIRS: OnceLock<DataDirs> = OnceLock::new();
 
-/// The server may have so many bytes of files, whatever other programs take: the logs and snapshots of a
-/// small tree.
+/// The server may always have this many bytes of files, whatever other programs use: the logs and snapshots
+/// of a small tree.
 const FILE_BYTES_MIN: u64 = 32 << 20;
 
 /// The size of a tmpfs counts as this part of the container's memory limit.
 const TMPFS_PERCENT: u64 = 85;
 
-/// Writes cannot go on without a reservation of up to so many bytes. A larger one only saves time.
+/// The log needs a reservation of up to this size to accept writes. A larger one is only an optimization.
 pub(crate) const NEEDED_BYTES_MAX: u64 = 8 << 20;
 
-/// How full the container may be, in percent. A snapshot may go further than the log, which it lets the purge
-/// remove.
+/// The share of the container's memory that may be in use after a write, in percent. A snapshot may use more
+/// than the log, because it lets the purge remove logs.
 const LOG_PERCENT: u64 = 96;
 const SNAPSHOT_PERCENT: u64 = 99;
 
 /// Sizes in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Space {
-    /// What a user other than root may take.
+    /// The bytes available to a user other than root.
     pub free_bytes: u64,
     /// 0 if the file system has no limit.
     pub total_bytes: u64,
 }
 
 impl Space {
-    /// Blocks while the disk hangs.
-    ///
-    /// # Errors
-    /// Those of statvfs(3).
+    /// The space of the file system that holds `directory`. Blocks while the disk hangs.
     pub fn of(directory: &Path) -> io::Result<Self> {
         let found = rustix::fs::statvfs(directory)?;
-        Ok(Self::of_disk(&found).within(Self::of_container(directory, history_bytes)))
+        Ok(Self::of_disk(&found).capped_by(Self::of_container(directory, history_bytes)))
     }
 
     pub(crate) fn of_disk(found: &rustix::fs::StatVfs) -> Self {
@@ -70,10 +69,10 @@ impl Space {
 
     /// The space that the log may use.
     pub(crate) fn within_container(self, directory: &Path) -> Self {
-        self.within(Self::of_container(directory, writable_bytes::<LOG_PERCENT>))
+        self.capped_by(Self::of_container(directory, writable_bytes::<LOG_PERCENT>))
     }
 
-    fn within(self, container: Option<Self>) -> Self {
+    fn capped_by(self, container: Option<Self>) -> Self {
         match container {
             None => self,
             Some(container) if self.total_bytes == 0 => container,
@@ -100,9 +99,9 @@ const fn history_bytes(container: ContainerMemory, total_bytes: u64) -> u64 {
 /// The part of `total_bytes` that writes may still use.
 fn writable_bytes<const PERCENT: u64>(container: ContainerMemory, total_bytes: u64) -> u64 {
     let file_bytes = Space::own_tmpfs_bytes(container);
-    let beside_own = total_bytes.saturating_sub(ContainerMemory::process_bytes() + file_bytes);
-    let before_kill = (container.limit_bytes / 100 * PERCENT).saturating_sub(container.used_bytes);
-    beside_own.min(before_kill.max(FILE_BYTES_MIN.saturating_sub(file_bytes)))
+    let own_limit = total_bytes.saturating_sub(ContainerMemory::process_bytes() + file_bytes);
+    let container_limit = (container.limit_bytes / 100 * PERCENT).saturating_sub(container.used_bytes);
+    own_limit.min(container_limit.max(FILE_BYTES_MIN.saturating_sub(file_bytes)))
 }
 
 /// Adds the allocated bytes of each file below `directory`, by device and inode, because files may be linked.
@@ -131,7 +130,7 @@ pub(crate) fn require_log_memory(directory: &Path, bytes: u64) -> io::Result<()>
     require(Space::of_container(directory, free_bytes), bytes)
 }
 
-/// The same if it has none left for the snapshot at `path`.
+/// Fails as on a full disk, if the container has no memory left for the snapshot at `path`.
 pub(crate) fn require_snapshot_memory(path: &Path) -> io::Result<()> {
     require(Space::of_container(path, writable_bytes::<SNAPSHOT_PERCENT>), 1)
 }

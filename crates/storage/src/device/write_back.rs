@@ -23,7 +23,7 @@ const HUNG_FLUSH: Duration = Duration::from_secs(5);
 struct UnflushedFiles {
     /// The files that were written since their last flush, oldest first.
     files: Vec<Arc<SegmentFile>>,
-    /// When the running flush began, unless it was logged.
+    /// When the running flush began. `None` once the warning about it has been logged.
     flushing_since: Option<Instant>,
     failure: Option<io::Error>,
     stops: bool,
@@ -43,15 +43,16 @@ fn lock(pending: &Mutex<UnflushedFiles>) -> MutexGuard<'_, UnflushedFiles> {
 impl WriteBack {
     pub(super) fn start() -> io::Result<Self> {
         let pending = Arc::default();
-        let of_thread = Arc::clone(&pending);
-        let thread = thread::Builder::new().name("log-flusher".to_owned()).spawn(move || run(&of_thread))?;
+        let for_thread = Arc::clone(&pending);
+        let thread = thread::Builder::new().name("log-flusher".to_owned()).spawn(move || run(&for_thread))?;
         Ok(Self { pending, thread: Some(thread) })
     }
 
-    /// Has `file` flushed soon.
+    /// Schedules a flush of `file`.
     ///
     /// # Errors
-    /// If an earlier flush has failed. That is fatal even on a full disk, because its batches are gone.
+    /// If an earlier flush has failed. That is fatal even on a full disk, because the kernel has dropped the
+    /// pages of that flush.
     pub(super) fn note_written(&self, file: &Arc<SegmentFile>) -> io::Result<()> {
         let mut pending = lock(&self.pending);
         if let Some(error) = &pending.failure {
@@ -66,7 +67,7 @@ impl WriteBack {
         }
         if !pending.files.last().is_some_and(|last| Arc::ptr_eq(last, file)) {
             pending.files.push(Arc::clone(file));
-            // A power cut should not leave a gap between two files.
+            // Flush at once after a change of file, so that a power cut leaves no gap between two files.
             if let (2.., Some(thread)) = (pending.files.len(), &self.thread) {
                 thread.thread().unpark();
             }
@@ -79,7 +80,7 @@ impl WriteBack {
 impl BlockingWrite for WriteBack {
     fn write(&mut self, write: &LogWrite) -> io::Result<usize> {
         let written = write_from(write, 0)?;
-        // Only now, or the flush could miss these bytes.
+        // Schedule the flush only after the write, or the flush could miss these bytes.
         self.note_written(&write.file)?;
         Ok(written)
     }

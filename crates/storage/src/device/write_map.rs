@@ -3,7 +3,10 @@
 //! The kernel raises SIGBUS if a page needs space on a full disk, cannot be read, or was truncated. The
 //! handler then replaces the mapping by anonymous memory, where the access ends without effect.
 //!
-//! Named module for `unsafe`: other processes can change a mapped file, so no reference into it is made.
+//! This module may use `unsafe`. Other processes can change a mapped file, so no reference into it is made.
+//!
+//! A *flush mark* is the 32-byte trailer of a batch in the log. `mapped.rs` explains why it is stored in one
+//! instruction.
 
 use crate::log::segment::MARK_BYTES;
 use memmap2::{Advice, MmapOptions, MmapRaw};
@@ -28,7 +31,7 @@ thread_local! {
         const { (AtomicPtr::new(ptr::null_mut()), AtomicUsize::new(0)) };
 }
 
-/// The action for every other SIGBUS.
+/// The previous action, which handles every SIGBUS outside the accessed mapping.
 static PREVIOUS: OnceLock<libc::sigaction> = OnceLock::new();
 
 /// Installs the handler, and unblocks SIGBUS for this thread and those that it starts.
@@ -83,7 +86,7 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut libc::siginfo_t, context: *
 /// A step of a copy, with its position in the source.
 #[derive(Clone, Debug)]
 pub(super) enum CopyStep {
-    /// In any order.
+    /// Bytes that may be stored in any order.
     Bytes(Range<usize>),
     /// A record's length field, in one instruction.
     Length(usize),
@@ -106,8 +109,8 @@ impl CopyStep {
 pub(super) struct WriteMap(Option<MmapRaw>);
 
 impl WriteMap {
-    /// Maps `range`, which begins at a page. `populates` saves the page faults, and must not wait for a disk:
-    /// it locks all mappings of the process.
+    /// Maps `range`, which begins at a page. With `populates`, the pages are faulted in now. That locks all
+    /// mappings of the process, so use it only where it cannot wait for a disk.
     pub(super) fn new(file: &File, range: Range<u64>, populates: bool) -> io::Result<Self> {
         assert!(PREVIOUS.get().is_some(), "`enable` has succeeded");
         assert!(range.start.is_multiple_of(rustix::param::page_size() as u64));

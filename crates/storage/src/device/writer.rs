@@ -5,8 +5,8 @@
 //! runs on any free CPU. Waking it and being woken by it costs about 10 us of CPU time. So while the disk is
 //! fast, the pipeline performs short writes itself ([`Writer::take_due`]).
 //!
-//! No wake-up is lost: the pipeline (1) raises `wake_wanted`, (2) fences, (3) reads `finished`; the writer (a) raises
-//! `finished`, (b) fences, (c) reads `wake_wanted`. The thread that comes second sees the other's flag.
+//! No wake-up is lost: the pipeline (1) sets `wake_wanted`, (2) fences, (3) reads `finished`; the writer (a)
+//! sets `finished`, (b) fences, (c) reads `wake_wanted`. The thread that comes second sees the other's flag.
 
 use super::disk::{Durability, EndedWrite, LogWrite};
 use crate::log::segment::BLOCK_BYTES;
@@ -21,16 +21,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The pipeline must not wait longer for a write: its followers may commit without this disk.
+/// A write that takes longer is slow. The pipeline must not block for slow writes, because its followers may
+/// commit without this disk.
 const FAST_WRITE: Duration = Duration::from_millis(2);
 
-/// Takes the place of the plain write.
+/// Replaces the plain `pwrite`, for a mapped or buffered log.
 pub(super) trait BlockingWrite: std::fmt::Debug + Send {
     /// Returns the bytes written.
     fn write(&mut self, write: &LogWrite) -> io::Result<usize>;
 }
 
-/// A write for the thread that asked for it.
+/// A short write that the pipeline performs on its own thread.
 #[derive(Debug)]
 pub(crate) struct ShortWrite(LogWrite, Arc<Shared>);
 
@@ -46,7 +47,7 @@ impl ShortWrite {
 struct Handoff {
     submitted: Option<LogWrite>,
     ended: Option<EndedWrite>,
-    /// Somebody is in [`Writer::wait`].
+    /// A thread is blocked in [`Writer::wait`].
     is_awaited: bool,
     stops: bool,
 }
@@ -56,14 +57,14 @@ struct Shared {
     handoff: Mutex<Handoff>,
     submitted: Condvar,
     ended: Condvar,
-    /// The write is over.
+    /// The write has completed.
     finished: AtomicBool,
     /// One bit for each of the last 16 writes, set if it was slow.
     slow_writes: AtomicU16,
     wake_wanted: AtomicBool,
     wake: Arc<OwnedFd>,
     /// For a mapped or buffered log. Only the thread that has the write locks it.
-    copier: Option<Mutex<Box<dyn BlockingWrite>>>,
+    custom_write: Option<Mutex<Box<dyn BlockingWrite>>>,
 }
 
 impl Shared {
@@ -71,7 +72,7 @@ impl Shared {
         self.handoff.lock().expect("no thread panics with this lock")
     }
 
-    /// The next write to be made; `None` when there are no more.
+    /// Waits for the next write. Returns `None` when the thread must stop.
     fn next(&self) -> Option<LogWrite> {
         let handoff = self
             .submitted
@@ -79,11 +80,11 @@ impl Shared {
         handoff.expect("no thread panics with this lock").submitted.take()
     }
 
-    /// Makes a write and hands it back.
+    /// Performs a write, and passes its outcome to the pipeline.
     fn perform(&self, write: LogWrite) {
         let begun = Instant::now();
-        let outcome = match &self.copier {
-            Some(copier) => copier.lock().expect("no thread panics with this lock").write(&write),
+        let outcome = match &self.custom_write {
+            Some(custom_write) => custom_write.lock().expect("no thread panics with this lock").write(&write),
             None => write_from(&write, 0),
         };
         let earlier = self.slow_writes.load(Ordering::Relaxed) << 1;
@@ -102,8 +103,7 @@ impl Shared {
 
     fn send_wake(&self) {
         if self.wake_wanted.swap(false, Ordering::Relaxed) {
-            // If the eventfd counter is saturated, the write fails but the pipeline still wakes.
-            let _ = rustix::io::write(&*self.wake, &1u64.to_ne_bytes());
+            signal(&self.wake);
         }
     }
 }
@@ -118,8 +118,11 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Starts the thread. `wake` is an eventfd to be raised, see [`Writer::wake_when_finished`].
-    pub(super) fn start(wake: Arc<OwnedFd>, copier: Option<Box<dyn BlockingWrite>>) -> io::Result<Self> {
+    /// Starts the thread. [`Writer::wake_when_finished`] arms the eventfd `wake`.
+    pub(super) fn start(
+        wake: Arc<OwnedFd>,
+        custom_write: Option<Box<dyn BlockingWrite>>,
+    ) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             handoff: Mutex::default(),
             submitted: Condvar::new(),
@@ -128,12 +131,12 @@ impl Writer {
             slow_writes: AtomicU16::new(0),
             wake_wanted: AtomicBool::new(false),
             wake,
-            copier: copier.map(Mutex::new),
+            custom_write: custom_write.map(Mutex::new),
         });
-        let of_thread = Arc::clone(&shared);
+        let for_thread = Arc::clone(&shared);
         let run = move || {
-            while let Some(write) = of_thread.next() {
-                of_thread.perform(write);
+            while let Some(write) = for_thread.next() {
+                for_thread.perform(write);
             }
         };
         let thread = std::thread::Builder::new().name("log-writer".to_owned()).spawn(run)?;
@@ -145,23 +148,23 @@ impl Writer {
         self.shared.slow_writes.load(Ordering::Relaxed) == 0
     }
 
-    /// Hands a write to a thread.
+    /// Passes a write to the log thread.
     pub(crate) fn submit(&mut self, write: LogWrite) {
         self.shared.handoff().submitted = Some(write);
         self.shared.submitted.notify_one();
     }
 
     /// Keeps a write for [`take_due`](Self::take_due).
-    pub(crate) fn leave(&mut self, write: LogWrite) {
+    pub(crate) fn keep_for_caller(&mut self, write: LogWrite) {
         self.due = Some(write);
     }
 
-    /// The write that was left to the caller, who must make it.
+    /// The write that was kept for the caller, which must perform it.
     pub(crate) fn take_due(&mut self) -> Option<ShortWrite> {
         Some(ShortWrite(self.due.take()?, Arc::clone(&self.shared)))
     }
 
-    /// A write that is over. Makes no system call while there is none.
+    /// Returns the write if it has completed. Makes no system call while there is none.
     pub(crate) fn take(&mut self) -> Option<EndedWrite> {
         if !self.shared.finished.load(Ordering::Acquire) {
             return None;
@@ -170,7 +173,8 @@ impl Writer {
         self.shared.handoff().ended.take()
     }
 
-    /// Has the eventfd raised when a write is over, at once if one is. It may also be raised early; so arm again.
+    /// Arranges for the eventfd to be signalled when the write completes, or now if it has. A signal may also
+    /// come early, and the caller must then call this again.
     pub(crate) fn wake_when_finished(&self) {
         // The caller is about to perform the write itself, so it will not sleep.
         if self.due.is_some() {
@@ -183,7 +187,7 @@ impl Writer {
         }
     }
 
-    /// Waits until the write is over. There must be one.
+    /// Waits until the write has completed. A write must be in flight.
     pub(crate) fn wait(&mut self) {
         if let Some(due) = self.take_due() {
             due.perform();
@@ -206,6 +210,12 @@ impl Drop for Writer {
     }
 }
 
+/// Wakes the thread that waits for `eventfd`. If its counter is saturated, the write fails but the thread
+/// still wakes.
+pub(crate) fn signal(eventfd: &OwnedFd) {
+    let _ = rustix::io::write(eventfd, &1u64.to_ne_bytes());
+}
+
 /// Continues a write of which `done` bytes are written. Returns the total bytes written.
 ///
 /// Nearly always one `pwrite`. A short write is continued because the next call returns the error code, which distinguishes a
@@ -213,7 +223,7 @@ impl Drop for Writer {
 pub(crate) fn write_from(write: &LogWrite, mut done: usize) -> io::Result<usize> {
     let file = &write.file.batches;
     loop {
-        // In whole blocks, as O_DIRECT wants it.
+        // O_DIRECT requires whole blocks.
         done -= done % BLOCK_BYTES;
         match file.write_at(&write.bytes()[done..], write.offset + done as u64) {
             Ok(written) if done + written == write.length => {
@@ -262,7 +272,8 @@ mod tests {
         LogWrite { file: Arc::clone(file), offset, half: Half::new(8192).unwrap(), length: 8192 }
     }
 
-    /// Danger: the pipeline sleeps and nobody tells it that its write is done. Armed before and after the end.
+    /// Danger: the pipeline sleeps and is not woken when its write completes. The wake-up is armed before the
+    /// completion in odd rounds, and after it in even ones.
     #[test]
     fn write_completion_wakes_the_waiter() {
         let (_directory, file, mut writer, wake) = writer();
@@ -271,7 +282,7 @@ mod tests {
             if round % 2 == 0 {
                 writer.wait();
             }
-            // A wake-up of the round before may come late: a thread that finds nothing arms again.
+            // A wake-up from the previous round may arrive late, so arm again if nothing has completed.
             let (job, outcome) = loop {
                 writer.wake_when_finished();
                 sleep(&wake);

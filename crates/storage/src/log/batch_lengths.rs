@@ -1,4 +1,4 @@
-//! Decides whether the log's recent batches are so long that zeros ahead of them cost more than they save.
+//! Decides from the size of the recent batches whether to fill the next log file with zeros before its use.
 //!
 //! The first write to a block needs a commit of the file system's journal, which is two more requests in
 //! series. Zeros save that commit, but they double the bytes, and a cloud volume has a quota of bytes.
@@ -14,21 +14,22 @@
 //! Why row 4 exists: 1. A burst of small writes gets a file without zeros. 2. Each flush takes three times as
 //! long. 3. So each batch is three times as long, and the next file would get no zeros either.
 //!
-//! Pure. Lives on the pipeline core.
+//! This module does no I/O, and runs on the pipeline's thread.
 
-/// The zeros under a batch of this size take longer than the write of an inode.
+/// Zero-filling the space for a batch of this size takes longer than the write of an inode.
 const LONG_BATCH_BYTES: u64 = 32 << 10;
 
 /// A few thousand records of this size a second, with their zeros, use up the quota of a cloud volume.
 const LARGE_RECORD_BYTES: u64 = 8 << 10;
 
-/// The zeros under a batch of this size take as long as a commit of the journal: 2 ms at 125 MiB/s.
+/// Zero-filling the space for a batch of this size takes as long as a commit of the journal: 2 ms at 125
+/// MiB/s.
 const VERY_LONG_BATCH_BYTES: u64 = 256 << 10;
 
 /// The means follow about this many batches, so that one long batch after a stall changes nothing.
 const BATCHES: u64 = 16;
 
-/// What the recent batches were like.
+/// The class of the recent batches. The rows are those of the table above.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum BatchLength {
     /// Row 1.
@@ -58,13 +59,13 @@ pub(super) struct BatchLengths {
 }
 
 impl BatchLengths {
-    const RECORD: u64 = 256;
+    const RECORD_SCALE: u64 = 256;
 
     /// Adds a batch, and classifies the means.
     pub(super) fn note(&mut self, records: u64, bytes: u64) -> BatchLength {
         self.bytes = self.bytes - self.bytes / BATCHES + bytes;
-        self.records = self.records - self.records / BATCHES + records * Self::RECORD;
-        BatchLength::of(self.bytes / BATCHES, self.bytes * Self::RECORD / self.records.max(1))
+        self.records = self.records - self.records / BATCHES + records * Self::RECORD_SCALE;
+        BatchLength::of(self.bytes / BATCHES, self.bytes * Self::RECORD_SCALE / self.records.max(1))
     }
 }
 

@@ -13,8 +13,9 @@
 //! | 5 | with a jump | none | new | `UnprovenEpochChange` |
 //! | 6 | with a jump | none | same | `UnexplainedGap` |
 //!
-//! Every reader rejects row 2, and accepts rows 1, 3, 4 and 5. After row 6, recovery and the tools continue
-//! with a warning, while the reader for learners fails, so that a possible loss is not replicated.
+//! `previous` is "reached" if the snapshot or the earlier logs hold it. Every reader rejects row 2, and
+//! accepts rows 1, 3, 4 and 5. After row 6, recovery and the tools continue with a warning, while the reader
+//! for learners fails, so that a possible loss is not replicated.
 
 use super::log_cursor::previous_log;
 use std::{io, path::Path};
@@ -43,7 +44,8 @@ impl LogBoundary {
         Ok(Self::of(reached, first, previous))
     }
 
-    /// The table above. `previous` is the transaction that was logged before `first`, if that is known.
+    /// Applies the table in this file's header. `previous` is the transaction that was logged before `first`,
+    /// if that is known.
     pub(crate) fn of(reached: Zxid, first: Zxid, previous: Option<Zxid>) -> Self {
         let is_new_epoch = first.epoch() != reached.epoch();
         match previous {
@@ -102,8 +104,8 @@ mod tests {
         assert_eq!(LogBoundary::of(Zxid(i64::MAX), Zxid(i64::MAX), None), Complete);
     }
 
-    /// Danger: every log is read backwards for its mark, or a log whose mark is unreadable passes for one of
-    /// Apache's.
+    /// Danger: every log is read backwards to find `previous`, or a log in which that is unreadable is
+    /// mistaken for one of Apache's.
     #[test]
     fn the_later_log_is_read_only_after_a_jump() {
         let directory = tempfile::tempdir().unwrap();

@@ -9,114 +9,56 @@ use std::{io, path::PathBuf, sync::Arc};
 
 /// Why a log could not be opened.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum LogError {
-    /// There is no file descriptor for the log's wake-up.
+    /// There is no file descriptor for the log's copy of the pipeline's eventfd.
     #[error(
         "cannot open the log: {source}; raise the limit on open files (ulimit -n, or LimitNOFILE= of its service)"
     )]
-    Wake {
-        /// The underlying I/O error.
-        source: io::Error,
-    },
-    /// io_uring is asked for, and cannot be had.
+    Wake { source: io::Error },
+    /// `txnLogWriter` requires io_uring, which is unavailable.
     #[error(
         "txnLogWriter=io_uring, but there is no ring to be had: {source}; remove that setting, and threads write the log"
     )]
-    Ring {
-        /// The underlying I/O error.
-        source: io::Error,
-    },
+    Ring { source: io::Error },
     /// There is no space for the first segment.
     #[error(
         "no space for a log segment of {bytes} bytes in {}: {source}; free space there (zkCleanup.sh removes old \
          snapshots and logs)",
         path.display()
     )]
-    NoSpace {
-        /// The log directory.
-        path: PathBuf,
-        /// Bytes that were asked for.
-        bytes: u64,
-        /// ENOSPC or EDQUOT.
-        source: io::Error,
-    },
+    NoSpace { path: PathBuf, bytes: u64, source: io::Error },
     /// The limit on the size of a file is below a segment.
     #[error(
         "a log segment of {bytes} bytes is not allowed in {}: {source}; raise the limit on file sizes (ulimit -f, \
          LimitFSIZE= of its service) or set a smaller preAllocSize",
         path.display()
     )]
-    TooLarge {
-        /// The log directory.
-        path: PathBuf,
-        /// Bytes that were asked for.
-        bytes: u64,
-        /// EFBIG.
-        source: io::Error,
-    },
+    TooLarge { path: PathBuf, bytes: u64, source: io::Error },
     /// A file operation failed.
     #[error("cannot {action} in {}: {source}; check that the directory exists and is writable", path.display())]
-    Io {
-        /// The operation that failed.
-        action: &'static str,
-        /// The log directory.
-        path: PathBuf,
-        /// The underlying I/O error.
-        source: io::Error,
-    },
+    Io { action: &'static str, path: PathBuf, source: io::Error },
     /// The helper thread could not be started.
     #[error("cannot start the log's helper thread: {source}; check the limit on processes and threads")]
-    Helper {
-        /// The underlying I/O error.
-        source: io::Error,
-    },
+    Helper { source: io::Error },
 }
 
 /// Why the log can no longer be trusted. Fatal: the process must end and nothing more may be acknowledged.
 #[derive(Clone, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum LogFailure {
     /// A write failed.
     #[error("writing {length} bytes at {offset} of {file} failed: {source}")]
-    Write {
-        /// Name of the segment.
-        file: String,
-        /// Byte offset of the write.
-        offset: u64,
-        /// Its length in bytes.
-        length: usize,
-        /// The underlying I/O error.
-        source: Arc<io::Error>,
-    },
+    Write { file: String, offset: u64, length: usize, source: Arc<io::Error> },
     /// A write ended early.
     #[error("only {written} of {length} bytes were written at {offset} of {file}")]
-    Short {
-        /// Name of the segment.
-        file: String,
-        /// Byte offset of the write.
-        offset: u64,
-        /// Bytes asked for.
-        length: usize,
-        /// Bytes written.
-        written: usize,
-    },
-    /// The ring itself failed.
+    Short { file: String, offset: u64, length: usize, written: usize },
+    /// An io_uring system call failed.
     #[error("the log's io_uring ring failed to {action}: {source}")]
-    Ring {
-        /// The operation that failed.
-        action: &'static str,
-        /// The underlying I/O error.
-        source: Arc<io::Error>,
-    },
-    /// The helper could not name, trim or make a segment.
+    Ring { action: &'static str, source: Arc<io::Error> },
+    /// The helper thread could not create, rename or truncate a segment (a preallocated log file).
     #[error("cannot {action} {file}: {source}")]
-    Segment {
-        /// The operation that failed.
-        action: &'static str,
-        /// Name of the file.
-        file: String,
-        /// The underlying I/O error.
-        source: Arc<io::Error>,
-    },
+    Segment { action: &'static str, file: String, source: Arc<io::Error> },
     /// The helper thread is gone.
     #[error("the log's helper thread ended")]
     HelperGone,

@@ -1,4 +1,5 @@
-//! The log's current activity, readable from another thread while the pipeline hangs: one writer, plain loads and stores.
+//! The log's current activity, which another thread can read while the pipeline hangs. Only the pipeline
+//! writes it, so plain loads and stores suffice.
 
 use super::segment::log_name;
 use std::{
@@ -19,7 +20,7 @@ pub struct LogGauges {
     durable: AtomicI64,
     /// Bytes of the write under way, 0 if there is none.
     flight_bytes: AtomicU64,
-    /// When it began, nanoseconds since the origin.
+    /// When that write began, in nanoseconds since `origin`.
     flight_ns: AtomicU64,
     lacks_space: AtomicBool,
 }
@@ -40,13 +41,13 @@ impl Default for LogGauges {
 }
 
 impl LogGauges {
-    /// A file with space for so many bytes is written to from here on.
+    /// Records the start of a new file with `reserved_bytes` of preallocated space.
     pub(crate) fn begin_file(&self, first: Zxid, reserved_bytes: u64) {
         self.first.store(first.0, Relaxed);
         self.reserved_bytes.store(reserved_bytes, Relaxed);
     }
 
-    /// A write of `bytes`, up to `end` of the file, is the oldest one under way.
+    /// Records the start of a write of `bytes`, whose records end at the file offset `end`.
     pub(crate) fn begin_write(&self, started: Instant, bytes: usize, end: u64) {
         let since = started.saturating_duration_since(self.origin);
         self.flight_ns.store(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX), Relaxed);
@@ -55,7 +56,7 @@ impl LogGauges {
     }
 
     /// Records that the write failed for lack of disk space and will be retried.
-    pub(crate) fn starve(&self) {
+    pub(crate) fn note_no_space(&self) {
         self.lacks_space.store(true, Relaxed);
     }
 
@@ -72,7 +73,7 @@ impl LogGauges {
         self.durable.store(zxid.0, Relaxed);
     }
 
-    /// One sentence or two.
+    /// Describes the current file and the write in flight, for the operator.
     pub fn describe(&self) -> String {
         const MEBIBYTE: f64 = (1 << 20) as f64;
         let file = match self.first.load(Relaxed) {
@@ -100,7 +101,7 @@ impl LogGauges {
 mod tests {
     use super::*;
 
-    /// Danger: the disk hangs, and what is printed says that all is well.
+    /// Danger: the disk hangs, but the description shows no write in flight.
     #[test]
     fn write_is_reported_while_in_progress() {
         let gauges = LogGauges::default();
@@ -110,7 +111,7 @@ mod tests {
         let text = gauges.describe();
         assert!(text.contains("log.100000001 has 1.0 of 4.0 MiB"), "{text}");
         assert!(text.contains("a write of 8192 bytes has been under way for"), "{text}");
-        gauges.starve();
+        gauges.note_no_space();
         assert!(gauges.describe().ends_with("for the disk is full"));
         gauges.end_write();
         gauges.note_durable(Zxid(0x1_0000_0002));

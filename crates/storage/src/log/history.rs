@@ -1,9 +1,9 @@
 //! Reads the log of a running server: for learners that missed transactions, and at the start, to find the
 //! oldest transaction that this server can send (rows Q49-Q51).
 //!
-//! Read with plain reads, not through a map: a log may be trimmed, cut or purged meanwhile, which makes a read come
-//! back short and a map a fault. Only durable records may be requested; newer bytes of the same file may still be in
-//! flight. Called on helpers; it blocks.
+//! The files are read with `pread`, not mapped. A log may be truncated or purged meanwhile, which only
+//! shortens a read, but would raise SIGBUS in a map. Only durable records may be requested, because newer
+//! bytes of the same file may still be in flight. All calls block, so they run on helper threads.
 
 use super::{
     boundary::LogBoundary,
@@ -12,7 +12,7 @@ use super::{
     segment::{checksum, is_own},
 };
 use crate::{
-    data_dirs::{DataDirs, NamedFile, first_log_after, naming},
+    data_dirs::{DataDirs, NamedFile, add_path, first_log_after},
     snapshot::snapshot_scan::{is_whole, looks_whole},
 };
 use rustix::fs::Advice;
@@ -29,7 +29,7 @@ const NOT_NEEDED: &str = "No data is lost, because a newer snapshot covers it. C
 /// Why a range of transactions cannot be read from the logs.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// Its beginning was purged, or a file was removed meanwhile.
+    /// The start of the range was purged, or a file was removed meanwhile.
     #[error("the log does not hold what follows {after}: the next record is {found:?}")]
     Gone {
         /// The last record that was found.
@@ -54,21 +54,19 @@ pub struct LogReader {
 
 impl LogReader {
     /// A reader of the records above `after`, through `through`, which must be durable.
-    ///
-    /// # Errors
-    /// The directory cannot be read.
     pub fn new(dirs: &DataDirs, after: Zxid, through: Zxid) -> io::Result<Self> {
-        Ok(Self::of(dirs.logs()?, after, through))
+        Ok(Self::from_logs(dirs.logs()?, after, through))
     }
 
-    fn of(mut logs: Vec<NamedFile>, after: Zxid, through: Zxid) -> Self {
+    fn from_logs(mut logs: Vec<NamedFile>, after: Zxid, through: Zxid) -> Self {
         logs.drain(..first_log_after(&logs, after));
         Self { files: logs.into_iter(), cursor: None, last: after, last_offset: 0, through }
     }
 
-    /// A reader that goes on after the record `after`, with the checksum of that record; `None` if the logs do not hold it.
+    /// A reader that continues after the record `after`, and the checksum of that record. `None` if the logs
+    /// do not hold it.
     ///
-    /// `hint` is what [`last_offset`](Self::last_offset) gave for it, and spares reading its file from the start.
+    /// `hint` is that record's [`last_offset`](Self::last_offset). It saves reading the file from its start.
     pub fn resume(
         dirs: &DataDirs,
         after: Zxid,
@@ -97,7 +95,7 @@ impl LogReader {
         Ok(None)
     }
 
-    /// Where in its file the record begins that was handed out last.
+    /// The file offset of the record that was returned last.
     pub fn last_offset(&self) -> u64 {
         self.last_offset
     }
@@ -105,7 +103,7 @@ impl LogReader {
     /// The next record: header, body and perhaps a digest. `None` after the last one.
     ///
     /// # Errors
-    /// [`HistoryError`]: what was handed out so far is right, and the rest cannot be told.
+    /// The records returned before the error are valid. The remaining ones cannot be read.
     pub fn next_record(&mut self) -> Result<Option<(Zxid, &[u8])>, HistoryError> {
         if self.last >= self.through {
             return Ok(None);
@@ -141,7 +139,7 @@ impl LogReader {
         };
         let mut outcome = Err(HistoryError::Gone { after, found });
         if let Some((zxid, path)) = found.zip(self.cursor.as_ref().map(LogCursor::path)) {
-            match LogBoundary::before_file(path, after, zxid).map_err(naming(path))? {
+            match LogBoundary::before_file(path, after, zxid).map_err(add_path(path))? {
                 LogBoundary::Complete | LogBoundary::NeverLogged => return Ok(zxid),
                 LogBoundary::UnprovenEpochChange => {
                     // Apache leaves the torn tail of one of our logs as it is.
@@ -160,7 +158,7 @@ impl LogReader {
         // Without this advice the kernel reads megabytes ahead, and a flush of the log waits for that.
         let cursor =
             File::open(&log.path).and_then(|file| LogCursor::of(file, &log, Some(self.last), Advice::Random));
-        let cursor = self.cursor.insert(cursor.map_err(naming(&log.path))?);
+        let cursor = self.cursor.insert(cursor.map_err(add_path(&log.path))?);
         cursor.skip_towards(Zxid(self.last.0.saturating_add(1)));
         Ok(cursor)
     }
@@ -177,22 +175,20 @@ pub(crate) fn add_to_runs(runs: &mut Vec<Run>, zxid: Zxid) {
     }
 }
 
-/// How far back the history before the snapshot at `newest` can be told: the zxid of an older, valid snapshot, from
-/// which the logs lead to the newer one without a hole, and the zxids between them. `None` if there is no such
-/// snapshot. At most `bytes_max` bytes of log are read.
+/// Finds how far back the history before the snapshot at `newest` can be sent to learners. Returns the zxid
+/// of an older, valid snapshot from which the logs lead to `newest` without a gap, and the zxids between the
+/// two. `None` if there is no such snapshot. Reads at most `bytes_max` bytes of log.
 ///
-/// A server's own snapshots are of states that its log leads to. One whose zxid is not in the log came from a leader,
-/// and what lies before it is another history, or lacks a part of this one (`snapshot::remove_superseded`).
-///
-/// # Errors
-/// A directory cannot be read.
+/// The log contains the zxid of each snapshot that this server has taken. Any other snapshot came from a
+/// leader. The files before it belong to another history, or lack a part of this one
+/// (`snapshot::remove_superseded`).
 pub fn before(dirs: &DataDirs, newest: Zxid, bytes_max: u64) -> io::Result<Option<(Zxid, Vec<Run>)>> {
     find_before(dirs, newest, bytes_max, is_whole)
 }
 
 /// As [`before`], but leaves the checksum of a large snapshot to `DeferredCheck`. Learners need only the
-/// logs. If that snapshot is damaged and a truncation needs it, the member fetches the leader's.
-pub(crate) fn before_start(
+/// logs. If that snapshot is damaged and a truncation needs it, the member fetches the leader's snapshot.
+pub(crate) fn before_at_startup(
     dirs: &DataDirs,
     newest: Zxid,
     bytes_max: u64,
@@ -220,8 +216,8 @@ fn find_before(
         if is_too_old || !(broken_at..newest).contains(&snapshot.zxid) {
             continue;
         }
-        let mut reader = LogReader::of(logs.clone(), snapshot.zxid, newest);
-        let Some(runs) = tell(&mut reader)? else {
+        let mut reader = LogReader::from_logs(logs.clone(), snapshot.zxid, newest);
+        let Some(runs) = read_runs(&mut reader)? else {
             broken_at = reader.last;
             continue;
         };
@@ -246,7 +242,7 @@ fn holds(runs: &[Run], zxid: Zxid) -> bool {
 }
 
 /// All zxids of `reader`; `None` if the logs have a hole or damage there.
-fn tell(reader: &mut LogReader) -> io::Result<Option<Vec<Run>>> {
+fn read_runs(reader: &mut LogReader) -> io::Result<Option<Vec<Run>>> {
     let mut runs = Vec::new();
     loop {
         match reader.next_record() {

@@ -9,7 +9,7 @@ use crate::device::disk::LogDirectory;
 use std::{io, path::PathBuf, sync::Arc};
 use zkfast_config::log_writes::LogWay;
 
-/// How the log is kept.
+/// The configuration of the transaction log. A *segment* is a preallocated log file.
 #[derive(Clone, Debug)]
 pub struct LogConfig {
     /// `dataLogDir/version-2`. Must exist.
@@ -18,13 +18,14 @@ pub struct LogConfig {
     pub prealloc_kib: u64,
     /// Whether segments start small and grow to `prealloc_kib` with use.
     pub grows: bool,
-    /// `forceSync` (P11): without it writes keep their order but are not waited for to reach the medium.
+    /// `forceSync` (P11). Without it, writes keep their order, but are reported before they reach the disk.
     pub force_sync: bool,
     /// `txnLogSizeLimitInKb` (P12): a new file once this many KiB are in one.
     pub size_limit_kib: Option<u64>,
     /// `txnLogWriter`; `None` selects the method that suits the disk. Mapping installs a handler for SIGBUS.
     pub way: Option<LogWay>,
-    /// Short writes and the calls of the ring are left to the caller, between `TxnLog::flush` and `TxnLog::poll` (`TxnLog::take_due`).
+    /// The caller performs short writes and io_uring's system calls itself. It gets them from
+    /// `TxnLog::take_due`, between `TxnLog::flush` and `TxnLog::poll`.
     pub writes_in_place: bool,
     /// The gauges in which the log publishes its current activity.
     pub gauges: Arc<LogGauges>,
@@ -47,14 +48,14 @@ impl LogConfig {
 
     /// Bytes of the first segment, and of the largest.
     pub(crate) fn segment_bytes(&self, directory: &LogDirectory) -> io::Result<(u64, u64)> {
-        // `preAllocSize` may ask for less than the least: 0 turns Apache's padding off.
-        let most = self.prealloc_kib.saturating_mul(1024);
-        let most = most.next_multiple_of(BLOCK_BYTES as u64).max(SEGMENT_BYTES_MIN);
+        // `preAllocSize` may be below the minimum. In Apache, 0 disables the preallocation.
+        let largest = self.prealloc_kib.saturating_mul(1024);
+        let largest = largest.next_multiple_of(BLOCK_BYTES as u64).max(SEGMENT_BYTES_MIN);
         if !self.grows {
-            return Ok((most, most));
+            return Ok((largest, largest));
         }
-        // As much as the last file has, which a busy server left large.
+        // Start with the size of the last log, which is large on a busy server.
         let last = directory.last_log_bytes()?.next_multiple_of(SEGMENT_BYTES_FIRST);
-        Ok((last.clamp(SEGMENT_BYTES_FIRST, most), most))
+        Ok((last.clamp(SEGMENT_BYTES_FIRST, largest), largest))
     }
 }

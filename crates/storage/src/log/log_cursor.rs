@@ -1,12 +1,14 @@
 //! Reads the records of one log file in bounded memory, for recovery, for learners and for the tools.
 //!
-//! An unreadable block is damage like any other. Damage is skipped where the files prove that it lies among *covered* transactions:
-//! those that the caller does not need, because a snapshot or the learner has them.
+//! A *flush mark* is the trailer with which zkfast ends each write (`segment.rs`).
+//!
+//! An unreadable block is damage like any other. Damage is skipped where the files prove that it lies among
+//! *covered* transactions: those that the caller does not need, because a snapshot or the learner has them.
 
 use super::{
     log_index,
     records::{self, Ending, Record},
-    segment::{BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, RECORD_OVERHEAD_BYTES, is_own, is_zero},
+    segment::{BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, PREFIX_BYTES, is_own, is_zero},
     tail::{self, Verdict},
     window::HALF_BYTES,
 };
@@ -28,21 +30,20 @@ use zkfast_wire::Zxid;
 /// "Learners that catch up").
 pub(crate) const READ_BYTES: usize = 128 << 10;
 
-/// A start leaves data to `DeferredCheck` from this size on. A cloud volume reads less in 30 ms.
+/// Startup leaves files of at least this size to `DeferredCheck`. A cloud volume reads a smaller file within
+/// 30 ms.
 pub(crate) const DEFERRED_BYTES_MIN: u64 = 4 << 20;
-
-/// Checksum and length in front of a transaction.
-pub(crate) const PREFIX_BYTES: usize = RECORD_OVERHEAD_BYTES - 1;
 
 /// Bytes of a record through its zxid, which follows the session and the cxid.
 const HEAD_BYTES: usize = PREFIX_BYTES + 8 + 4 + 8;
 
-/// The pauses before each look at the end of a log that is being written. A look can mix the bytes from
-/// before and after a write, so only damage that all of them find is real.
-const LOOK_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(100)];
+/// The pauses before each new read of the end of a log that is being written. One read can mix the bytes from
+/// before and after a write, so damage is real only if all reads find it.
+const REREAD_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(10), Duration::from_millis(100)];
 
-/// A look copies at most so many bytes other than zeros. That is many flushes, and only one can be torn.
-const LOOK_BYTES_MAX: usize = 64 << 20;
+/// Such a read copies at most this many bytes other than zeros. That is many flushes, and only one can be
+/// torn.
+const REREAD_BYTES_MAX: usize = 64 << 20;
 
 /// A position in a log file. Only [`judge`](Self::judge) maps the file; during all other calls the file may be cut.
 #[derive(Debug)]
@@ -55,10 +56,11 @@ pub(crate) struct LogCursor {
     filled: usize,
     start: usize,
     /// Where the current record begins and ends in the buffer.
-    begin: usize,
-    at: usize,
+    record_begin: usize,
+    record_end: usize,
     covered: Option<Zxid>,
-    /// The file offset before which [`skip_to_last_flush`](Self::skip_to_last_flush) has left it unread.
+    /// The file offset before which [`skip_to_last_flush`](Self::skip_to_last_flush) has left the file
+    /// unread.
     unread_end: usize,
     /// The zxid of the current record, or the one before the file's name.
     pub(crate) last: Zxid,
@@ -77,18 +79,18 @@ impl LogCursor {
         Self::of(File::open(&log.path)?, log, covered, Advice::Sequential)
     }
 
-    /// The same for an open file, with a hint for the kernel's readahead.
+    /// Like [`Self::open`], for an open file and with a hint for the kernel's readahead.
     pub(crate) fn of(file: File, log: &NamedFile, covered: Option<Zxid>, advice: Advice) -> io::Result<Self> {
         let _ = rustix::fs::fadvise(&file, 0, None, advice);
-        let mut this = Self {
+        let mut cursor = Self {
             path: log.path.clone(),
             length: file.metadata()?.len() as usize,
             file,
             buffer: Vec::new(),
             filled: 0,
             start: 0,
-            begin: 0,
-            at: 0,
+            record_begin: 0,
+            record_end: 0,
             covered,
             unread_end: 0,
             last: Zxid(log.zxid.0.saturating_sub(1)),
@@ -97,12 +99,12 @@ impl LogCursor {
             is_tail_skipped: false,
             read_error: None,
         };
-        this.header = this.load(LOG_HEADER.len()).first_chunk().copied().unwrap_or_default();
+        cursor.header = cursor.load(LOG_HEADER.len()).first_chunk().copied().unwrap_or_default();
         // P5: version and dbid are not verified.
-        if this.header.starts_with(b"ZKLG") {
-            this.at = LOG_HEADER.len();
+        if cursor.header.starts_with(b"ZKLG") {
+            cursor.record_end = LOG_HEADER.len();
         }
-        Ok(this)
+        Ok(cursor)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -111,11 +113,11 @@ impl LogCursor {
 
     /// File offset after the current record. It stays 0 in a file without a log's header.
     pub(crate) fn offset(&self) -> usize {
-        self.start + self.at
+        self.start + self.record_end
     }
 
     pub(crate) fn seek(&mut self, offset: usize) {
-        (self.start, self.at, self.filled) = (offset, 0, 0);
+        (self.start, self.record_end, self.filled) = (offset, 0, 0);
     }
 
     /// Skips records below `wanted` without reading them, as far as the index allows. Call it before the first record.
@@ -124,7 +126,7 @@ impl LogCursor {
             let before = (self.last, self.read_error.take());
             self.seek(offset as usize);
             if self.read_record() == Ok(zxid) {
-                self.at = self.begin;
+                self.record_end = self.record_begin;
             } else {
                 self.seek(first);
             }
@@ -132,7 +134,7 @@ impl LogCursor {
         }
     }
 
-    /// Skips to the last flush of a long, finished log of ours, if only covered records precede it. Returns
+    /// Skips to the last flush of a long, finished log of zkfast, if only covered records precede it. Returns
     /// whether it has. Call it before the first record.
     ///
     /// Only a file that ends with an intact flush and its mark qualifies, so its end is known to be clean.
@@ -141,11 +143,11 @@ impl LogCursor {
             return false;
         }
         let (first, before) = (self.offset(), (self.last, self.read_error.take()));
-        let begin = self.find_last_flush();
-        self.seek(begin.unwrap_or(first));
-        self.unread_end = begin.unwrap_or(0);
+        let flush = self.find_last_flush();
+        self.seek(flush.unwrap_or(first));
+        self.unread_end = flush.unwrap_or(0);
         (self.last, self.read_error) = before;
-        begin.is_some()
+        flush.is_some()
     }
 
     fn find_last_flush(&mut self) -> Option<usize> {
@@ -171,8 +173,8 @@ impl LogCursor {
     /// The record that [`advance`](Self::advance) has just found.
     #[inline]
     pub(crate) fn record(&self) -> Record<'_> {
-        let transaction = &self.buffer[self.begin + PREFIX_BYTES..self.at - 1];
-        Record { offset: self.start + self.begin, end: self.offset(), zxid: self.last, transaction }
+        let transaction = &self.buffer[self.record_begin + PREFIX_BYTES..self.record_end - 1];
+        Record { offset: self.start + self.record_begin, end: self.offset(), zxid: self.last, transaction }
     }
 
     fn read_record(&mut self) -> Result<Zxid, Ending> {
@@ -180,11 +182,11 @@ impl LogCursor {
         // A damaged length may reach beyond the file.
         let wanted = claimed.filter(|bytes| self.offset() + bytes <= self.length).unwrap_or(0);
         let Record { zxid, end, .. } = records::read(self.load(wanted), 0)?;
-        (self.last, self.begin, self.at) = (zxid, self.at, self.at + end);
+        (self.last, self.record_begin, self.record_end) = (zxid, self.record_end, self.record_end + end);
         Ok(zxid)
     }
 
-    /// Moves to a later record that only covered transactions can precede, if there is one.
+    /// Searches past damage for a good record, and moves to it if only covered transactions can precede it.
     #[cold]
     fn skip_damage(&mut self) -> Option<Zxid> {
         let covered = self.covered.filter(|covered| self.last < *covered)?;
@@ -196,7 +198,7 @@ impl LogCursor {
                 return Some(self.last);
             }
             let is_padding = self.load(BLOCK_BYTES).get(..BLOCK_BYTES).is_some_and(is_zero);
-            self.at += if is_padding { BLOCK_BYTES - PREFIX_BYTES } else { 1 };
+            self.record_end += if is_padding { BLOCK_BYTES - PREFIX_BYTES } else { 1 };
         }
         self.seek(damage);
         None
@@ -204,9 +206,9 @@ impl LogCursor {
 
     /// The bytes after the current record: at least `wanted`, unless the file ends.
     fn load(&mut self, wanted: usize) -> &[u8] {
-        while self.filled - self.at < wanted && self.start + self.filled < self.length {
-            self.buffer.copy_within(self.at..self.filled, 0);
-            (self.start, self.filled, self.at) = (self.offset(), self.filled - self.at, 0);
+        while self.filled - self.record_end < wanted && self.start + self.filled < self.length {
+            self.buffer.copy_within(self.record_end..self.filled, 0);
+            (self.start, self.filled, self.record_end) = (self.offset(), self.filled - self.record_end, 0);
             self.buffer.resize(self.buffer.len().max(self.filled + READ_BYTES), 0);
             let offset = self.start + self.filled;
             let space = &mut self.buffer[self.filled..][..READ_BYTES.min(self.length - offset)];
@@ -220,7 +222,7 @@ impl LogCursor {
                 }
             }
         }
-        &self.buffer[self.at..self.filled]
+        &self.buffer[self.record_end..self.filled]
     }
 
     /// Whether only zeros follow, apart from the last `ignored` bytes of each block.
@@ -231,12 +233,13 @@ impl LogCursor {
             if !is_zero(&self.load(0)[..found.min(wanted.saturating_sub(ignored))]) {
                 return false;
             }
-            self.at += found;
+            self.record_end += found;
         }
         true
     }
 
-    /// After the last record: an error that names the file, unless only padding and marks follow.
+    /// Call it after the last record. Returns an error that names the file, unless only padding and flush
+    /// marks follow.
     pub(crate) fn into_damage(mut self, ending: Ending) -> Option<io::Error> {
         let offset = self.offset();
         (offset == 0 || !self.is_rest_zero(MARK_BYTES)).then(|| {
@@ -246,8 +249,9 @@ impl LogCursor {
         })
     }
 
-    /// After the last record: classifies the rest of a file that nothing writes, and returns the file's bytes too. Only the last log
-    /// in use may be torn, or one that Apache took over. Damage that is skipped counts as a clean end.
+    /// Classifies the bytes after the last record of a file that is no longer written, and returns the file's
+    /// map too. `later` are the logs after this one. Only the last log in use may be torn, or a log after
+    /// which Apache took over. Damage among covered transactions counts as a clean end.
     pub(crate) fn judge(&mut self, ending: Ending, later: &[NamedFile]) -> io::Result<(Verdict, FileMap)> {
         let ((bytes, is_readable), end) = (FileMap::with_gaps(&self.file, self.unread_end)?, self.offset());
         if end > bytes.len() {
@@ -278,12 +282,12 @@ impl LogCursor {
         })
     }
 
-    /// After the last record of a log that its server has locked: whether a start after a crash would find
-    /// damage there. Otherwise the records end here, or the server has appended more since they were read.
+    /// Whether a start after a crash would find damage after the last record of a log that a server is
+    /// writing. False if the records end here, or if the server has appended more since they were read.
     pub(crate) fn is_damaged_while_written(&mut self, later: &[NamedFile]) -> io::Result<bool> {
-        for pause in LOOK_PAUSES {
+        for pause in REREAD_PAUSES {
             std::thread::sleep(pause);
-            let Some((bytes, ending)) = self.look_at_end()? else { return Ok(false) };
+            let Some((bytes, ending)) = self.reread_end()? else { return Ok(false) };
             if self.verdict(&bytes, self.read_error.is_none(), ending, later)? != Verdict::Damage {
                 return Ok(false);
             }
@@ -294,7 +298,7 @@ impl LogCursor {
     /// Reads the file again from the last flush on, and returns it with zeros in place of the earlier
     /// records.
     /// `None` if the records no longer end at this position. A map would fault when the server trims the file.
-    fn look_at_end(&mut self) -> io::Result<Option<(Vec<u8>, Ending)>> {
+    fn reread_end(&mut self) -> io::Result<Option<(Vec<u8>, Ending)>> {
         let (end, log) = (self.offset(), NamedFile { zxid: self.last, path: self.path.clone() });
         let mut fresh = Self::of(self.file.try_clone()?, &log, None, Advice::Sequential)?;
         if end == 0 && fresh.offset() > 0 {
@@ -309,22 +313,22 @@ impl LogCursor {
         let (mut bytes, mut copied) = (vec![0; fresh.length], 0);
         bytes.iter_mut().zip(fresh.header).for_each(|(byte, header)| *byte = header);
         fresh.seek(end.saturating_sub(HALF_BYTES));
-        while copied < LOOK_BYTES_MAX
+        while copied < REREAD_BYTES_MAX
             && let (offset, piece @ [_, ..]) = (fresh.offset(), fresh.load(1))
         {
             if !is_zero(piece) {
                 bytes[offset..][..piece.len()].copy_from_slice(piece);
                 copied += piece.len();
             }
-            fresh.at = fresh.filled;
+            fresh.record_end = fresh.filled;
         }
         self.read_error = fresh.read_error;
         Ok(records::read(&bytes, end).is_err().then_some((bytes, ending)))
     }
 
-    /// After a bad verdict on the last log, whose map is `bytes`: whether Apache, which does not lock its
-    /// log, is appending there. Either the last record is half written, or a good one has arrived since it
-    /// was read.
+    /// Whether Apache, which does not lock its log, is appending to this file: the last record is half
+    /// written, or a good one has arrived since it was read. Call it if the last log, mapped as `bytes`,
+    /// looks torn or damaged.
     pub(crate) fn is_being_appended(&self, bytes: &[u8]) -> bool {
         let end = self.offset();
         let is_half_written = || {
@@ -336,7 +340,8 @@ impl LogCursor {
         self.read_error.is_none() && end > 0 && (is_half_written() || records::read(bytes, end).is_ok())
     }
 
-    /// Either the next log records where this one ended, or the rest is one record: the last covered one.
+    /// Whether the rest of the file can hold only covered transactions. Either the next log records where
+    /// this one ended, or the rest is a single record, the last covered one.
     fn is_rest_covered(&self, bytes: &[u8], later: &[NamedFile]) -> bool {
         let Some(covered) = self.covered else { return false };
         match later.first().and_then(|next| previous_log(&next.path).ok()?) {
@@ -360,7 +365,8 @@ pub(crate) fn are_unused(logs: &[NamedFile]) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Whether a server was killed with several writes to this file in flight, and Apache went on in `next`: it leaves a torn tail as it is.
+/// Whether zkfast was killed while it wrote this file, and Apache continued in `next`. Apache leaves a torn
+/// tail in place.
 fn was_taken_over(bytes: &[u8], next: &NamedFile) -> io::Result<bool> {
     // A finished file ends with a flush mark, or with a record.
     let is_unfinished = tail::progress(bytes).is_some() || bytes.ends_with(&[0; BLOCK_BYTES]);
@@ -373,9 +379,9 @@ pub(crate) fn previous_log(path: &Path) -> io::Result<Option<Zxid>> {
     let log = NamedFile { zxid: Zxid::ZERO, path: path.to_owned() };
     let mut cursor = LogCursor::of(File::open(path)?, &log, None, Advice::Random)?;
     let length = if is_own(&cursor.header) { cursor.length } else { 0 };
-    let previous = (0..length).step_by(READ_BYTES).rev().find_map(|begin| {
-        cursor.seek(begin);
-        tail::previous_of_blocks(cursor.load(READ_BYTES), begin as u64)
+    let previous = (0..length).step_by(READ_BYTES).rev().find_map(|offset| {
+        cursor.seek(offset);
+        tail::previous_of_blocks(cursor.load(READ_BYTES), offset as u64)
     });
     cursor.read_error.filter(|_| previous.is_none()).map_or(Ok(previous), Err)
 }

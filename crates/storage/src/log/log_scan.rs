@@ -1,4 +1,5 @@
-//! Reads logs for the tools: in bounded memory, without changing them, and past a damaged file to the next.
+//! Reads logs for the tools: in bounded memory, and without changing them. A damaged file does not end the
+//! scan.
 //!
 //! It checks the end of a file and a hole between two files as `replay` does, but reports each fault instead of stopping at the
 //! first. The files may belong to a running server: a record that it is appending during the scan is no
@@ -107,7 +108,7 @@ impl ScanOptions {
 /// Reads `logs`, oldest first. Returns a warning for each file in which it has skipped damage.
 ///
 /// # Errors
-/// That of `visit`, which ends the scan. A file that cannot be read is a [`Finding`].
+/// An error of `visit` ends the scan. A file that cannot be read is a [`Finding`].
 pub fn scan<E>(
     logs: &[NamedFile],
     ScanOptions { base, covered, checks_ends }: ScanOptions,
@@ -138,18 +139,22 @@ pub fn scan<E>(
                 if record.end >= reported + READ_BYTES {
                     on_read((record.end - std::mem::replace(&mut reported, record.end)) as u64);
                 }
-                let hole =
-                    if std::mem::take(&mut is_first) { hole(path, last, base, record.zxid)? } else { None };
+                let gap = if std::mem::take(&mut is_first) {
+                    check_boundary(path, last, base, record.zxid)?
+                } else {
+                    None
+                };
                 last = last.max(Some(record.zxid));
                 let mut events =
-                    hole.map(LogEvent::Finding).into_iter().chain([LogEvent::Record(record, path)]);
+                    gap.map(LogEvent::Finding).into_iter().chain([LogEvent::Record(record, path)]);
                 if let Err(error) = events.try_for_each(&mut visit) {
                     return Ok(Err(error));
                 }
             };
             on_read(length.saturating_sub(reported as u64));
-            let is_usual = cursor.offset() > 0 && matches!(ending, Ending::ZeroLength | Ending::EndOfFile);
-            let finding = if !checks_ends && (is_being_written || is_usual) {
+            let ends_normally =
+                cursor.offset() > 0 && matches!(ending, Ending::ZeroLength | Ending::EndOfFile);
+            let finding = if !checks_ends && (is_being_written || ends_normally) {
                 cursor.read_error.take().map_or(Ok(header_damage(&cursor)), Err)?
             } else if is_being_written {
                 check_open_end(&mut cursor, ending, &logs[index..])?
@@ -185,11 +190,11 @@ pub fn scan_stretch(
 ) -> io::Result<()> {
     let mut cursor = LogCursor::of(File::open(&log.path)?, log, None, Advice::Random)?;
     cursor.skip_towards(*zxids.start());
-    let mut clock_offset = 0;
+    let mut next_deadline_check = 0;
     // The record after the range may be half written.
     while cursor.last < *zxids.end() {
-        if cursor.offset() >= clock_offset {
-            clock_offset = cursor.offset() + READ_BYTES;
+        if cursor.offset() >= next_deadline_check {
+            next_deadline_check = cursor.offset() + READ_BYTES;
             if Instant::now() >= deadline {
                 return Err(io::ErrorKind::TimedOut.into());
             }
@@ -210,14 +215,14 @@ pub fn may_follow_hole(log: &NamedFile, reached: Zxid) -> bool {
     matches!(boundary, Err(_) | Ok(LogBoundary::Missing { .. } | LogBoundary::UnexplainedGap))
 }
 
-/// One log file of any name, for [`scan`].
+/// Wraps a single log file for [`scan`]. If its name has no zxid, 1 is assumed.
 pub fn alone(path: &Path) -> NamedFile {
     let zxid = path.file_name().and_then(|name| log_zxid(name.to_str()?));
     NamedFile { zxid: zxid.unwrap_or(Zxid(1)), path: path.to_owned() }
 }
 
-/// The gap between `last` and `first`, the first record of the file at `path`.
-fn hole(path: &Path, last: Option<Zxid>, base: Zxid, first: Zxid) -> io::Result<Option<Finding>> {
+/// Reports a gap between `last` and `first`, the first record of the file at `path`.
+fn check_boundary(path: &Path, last: Option<Zxid>, base: Zxid, first: Zxid) -> io::Result<Option<Finding>> {
     let is_needed = first > base;
     let Some(reached) = (if is_needed { last.max(Some(base)) } else { last }) else { return Ok(None) };
     Ok(match LogBoundary::before_file(path, reached, first)? {
@@ -277,7 +282,7 @@ fn check_end(cursor: &mut LogCursor, ending: Ending, logs: &[NamedFile]) -> io::
     Ok(Some(end_damage(cursor, ending)))
 }
 
-/// The same if a server is writing that log.
+/// Like [`check_end`], for a log that a server is writing.
 fn check_open_end(cursor: &mut LogCursor, ending: Ending, logs: &[NamedFile]) -> io::Result<Option<Finding>> {
     let is_unused = cursor.offset() == 0 && are_unused(logs)?;
     Ok((!is_unused && cursor.is_damaged_while_written(&logs[1..])?).then(|| end_damage(cursor, ending)))

@@ -1,16 +1,18 @@
-//! Creates log segments in advance, renames them when they are used, and truncates them when they are full.
+//! The helper thread of the log. It creates *segments* (preallocated log files) in advance, renames each from
+//! `prepared-N` to `log.<zxid>` when it is first used, and truncates it when it is full. So none of this
+//! delays a flush.
 //!
-//! Lives on a helper thread, so that none of it delays a flush: `fallocate` at once, zeros ahead of use (a write into
-//! zero-written space needs no journal commit: 65 us against 99 us for 4 KiB on ext4; docs/internals/design-decisions.md, "Log
-//! writes"). A prepared file already holds its durable file header, so that once it has its name it is a valid, empty log for
-//! every reader. Zeros go out in small chunks at a quarter of the disk's time; a segment that is wanted before it is
-//! zeroed is handed over as it is: the writer does not wait for zeros, it only writes a little slower without them,
-//! unless the disk is nearly full. Zeros wait while the log writes long batches (`batch_lengths`).
+//! A new segment gets its space from `fallocate`, and then a durable file header, so it is a valid, empty log
+//! as soon as it is renamed. It is then filled with zeros, because a write over zeros needs no journal
+//! commit: 65 us against 99 us for 4 KiB on ext4 (docs/internals/design-decisions.md, "Log writes"). The
+//! zeros are written in small chunks, take 25 % of the disk's time, and pause while the log writes long
+//! batches (`batch_lengths.rs`). If the log needs the segment earlier, it gets it without the remaining
+//! zeros, unless the disk is nearly full.
 //!
 //! A full disk is not fatal: creating, naming or syncing a file is retried if it fails for lack of space. Meanwhile the log
 //! reports the lack of space to callers that write.
 //!
-//! Promise: answers come in the order of the requests, and `Named` only when the name is durable.
+//! Answers come in the order of the requests. `Named` is sent only when the rename is durable.
 
 use super::{
     batch_lengths::BatchLength,
@@ -18,7 +20,10 @@ use super::{
     segment::{BLOCK_BYTES, log_name},
     window::HALF_BYTES,
 };
-use crate::device::disk::{self, Directory, ZERO_CHUNK_BYTES};
+use crate::device::{
+    disk::{self, Directory, ZERO_CHUNK_BYTES},
+    writer::signal,
+};
 use crossbeam::queue::ArrayQueue;
 use std::{
     io,
@@ -33,80 +38,65 @@ use std::{
 };
 use zkfast_wire::Zxid;
 
-/// Requests under way: a name, a trim and a stop for each of two segments, and space to spare.
+/// The capacity for requests: a rename, a trim and a stop for each of two segments, and a margin.
 pub const REQUESTS_MAX: usize = 8;
 
 /// Answers not yet taken: one per request, and a prepared segment.
 const ANSWERS_MAX: usize = 16;
 
-/// Least size of a segment where its size is set: one that cannot hold a few batches would be rolled at every flush.
+/// The smallest segment if `preAllocSize` is set. A smaller one would be rolled at every flush.
 pub(crate) const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 const _: () = assert!(SEGMENT_BYTES_MIN <= crate::device::space::NEEDED_BYTES_MAX);
 
-/// Size of the first segments where it is not set: what an idle server takes of the disk is twice that. It holds three of
-/// the longest batches.
+/// The size of the first segments if `preAllocSize` is not set. It holds three of the longest batches. An
+/// idle server has two such files.
 pub(crate) const SEGMENT_BYTES_FIRST: u64 = 4 << 20;
 
-/// After a segment that was full, the next is so many times as large: a busy server has its large ones after
-/// the third.
+/// After a full segment, the next one is this many times as large. A busy server thus has large segments
+/// after the third.
 const GROWTH_FACTOR: u64 = 4;
 
-/// The same after a segment that a snapshot has ended early. The logs between snapshots differ by this
+/// The factor after a segment that a snapshot has ended early. The logs between snapshots differ by this
 /// factor, because their threshold is random. Zeros beyond that would never be used.
 const EXPECTED_FACTOR: u64 = 2;
 
-/// Bytes that a disk must have left behind the next segment for the one in use to grow past its end, or to be handed over
-/// before it has its zeros: many times what is written in the milliseconds until the next one comes. The size of the
-/// segment tells nothing: a small one (`preAllocSize`) fits into the last corner of a disk.
+/// The disk must have this much free space besides the next segment. Otherwise the current segment must not
+/// grow past its end, and the next one must get all its zeros. It is many times what the log writes in the
+/// milliseconds until the next segment is ready. That a segment fits proves nothing, because a small one
+/// (`preAllocSize`) fits on a disk that is nearly full.
 const GROWTH_BYTES: u64 = 64 << 20;
 
 /// A large segment takes at most this fraction of the free disk space. Three snapshots need three logs, and two more are in use.
 const DISK_SHARE: u64 = 16;
 
-/// How long zeros wait after the last long batch. An idle server then prepares for short ones.
+/// Zero-filling pauses this long after the last long batch. An idle server then prepares for short batches.
 const LONG_BATCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// Meanwhile, the helper looks for further long batches at this interval. The log wakes it for anything else.
 const LONG_BATCH_POLL: Duration = Duration::from_millis(250);
 
-/// How long to wait before asking again for space that was not there.
+/// The interval between retries on a full disk.
 const SPACE_RETRY: Duration = Duration::from_millis(500);
 
-/// Between two looks at what is left of a disk on which each write needs new space. A disk that is written to at 600 MB/s
-/// loses no more than [`GROWTH_BYTES`] meanwhile.
+/// The interval between checks of the free space on a copy-on-write file system. A disk that is written to at
+/// 600 MB/s loses no more than [`GROWTH_BYTES`] meanwhile.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A request from the log to the helper.
 #[derive(Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Request<F> {
-    /// Name this segment after its first transaction.
-    Name {
-        /// The segment.
-        sequence: u64,
-        /// Its first transaction.
-        first: Zxid,
-        /// Bytes in the segment before it, 0 if there was none.
-        before_bytes: u64,
-    },
-    /// Nothing more will be written to this segment: cut it to its used size and close it.
-    Trim {
-        /// The segment.
-        segment: Segment<F>,
-        /// Its used size.
-        bytes: u64,
-    },
-    /// After [`Answer::Deleted`]: no write is in flight any more. Copy the segment and name the copy.
-    Replace {
-        /// The deleted segment.
-        segment: Segment<F>,
-        /// Its used size.
-        bytes: u64,
-    },
-    /// Remove what was prepared and not used, and end.
-    Stop {
-        /// A segment in the writer's hands that never got a name.
-        unused: Option<u64>,
-    },
+    /// Rename the segment `sequence` after its `first` transaction. The previous segment has `before_bytes`,
+    /// or 0 if there was none.
+    Name { sequence: u64, first: Zxid, before_bytes: u64 },
+    /// The segment is finished: truncate it to its used size, `bytes`, and close it.
+    Trim { segment: Segment<F>, bytes: u64 },
+    /// Copy the first `bytes` of a deleted segment, and rename the copy. The log sends this after
+    /// [`Answer::Deleted`], once no write is in flight.
+    Replace { segment: Segment<F>, bytes: u64 },
+    /// Remove the prepared segments, and end the thread. `unused` is a segment that the log has but never
+    /// wrote to.
+    Stop { unused: Option<u64> },
 }
 
 /// The helper's reply.
@@ -118,9 +108,9 @@ pub enum Answer<F> {
     Named(u64),
     /// Another program has deleted the segment that was to be named.
     Deleted,
-    /// The copy that takes its place. `Named` follows.
+    /// The copy that replaces the deleted segment. `Named` follows.
     Replaced(F),
-    /// Fatal.
+    /// A file operation has failed, which is fatal.
     Failed(LogFailure),
 }
 
@@ -129,7 +119,7 @@ pub enum Answer<F> {
 pub struct Segment<F> {
     /// The open file.
     pub file: F,
-    /// Counts segments of this process.
+    /// The N in `prepared-N`. It counts the segments of this log.
     pub sequence: u64,
     /// Bytes for which there is space on the disk.
     pub reserved_bytes: u64,
@@ -141,28 +131,28 @@ pub struct Segment<F> {
 #[derive(Debug)]
 pub struct Shared<F> {
     answers: ArrayQueue<Answer<F>>,
-    /// The writer wants the next segment even if it is not zeroed yet.
+    /// The log needs the next segment now, even without all its zeros.
     wanted: AtomicBool,
-    /// Its batches were [`BatchLength::Long`] since the helper last looked.
+    /// The log's batches were [`BatchLength::Long`] since the helper's last check.
     wrote_long: AtomicBool,
     /// The same for [`BatchLength::LongOfSmallRecords`].
     wrote_many: AtomicBool,
     /// There was no space for the next segment.
     space_is_low: AtomicBool,
-    /// The next segment has its space and the disk more ([`GROWTH_BYTES`]), or it is not for lack of space that there is none:
-    /// the one in use may grow past its end until it comes.
+    /// The current segment may grow past its end until the next one is ready. That holds if the disk has
+    /// [`GROWTH_BYTES`] free besides the next segment, or if only a file descriptor is missing.
     may_grow: AtomicBool,
-    /// The size to which segments may grow beside a large tree, bytes.
+    /// The size to which segments may grow if the tree is large, bytes.
     pub(crate) large_bytes: AtomicU64,
     /// How far the segment in use may grow past its end although the next one is ready, bytes.
     pub(crate) spare_bytes: AtomicU64,
     /// Disk space that new segments leave free, bytes.
     pub(crate) kept_free_bytes: AtomicU64,
-    /// With less free space than this, none is kept.
+    /// If less than this is free already, `kept_free_bytes` does not apply.
     pub(crate) useful_free_bytes: AtomicU64,
     /// While `space_is_low`: the disk's free space at the last check, bytes.
     pub(crate) left_bytes: AtomicU64,
-    /// The writer may sleep: wake it with the next answer.
+    /// The pipeline may sleep, so the next answer must wake it.
     wake_wanted: AtomicBool,
     wake: Option<Arc<OwnedFd>>,
     /// The helper's thread, once it runs.
@@ -173,7 +163,7 @@ pub struct Shared<F> {
 }
 
 impl<F> Shared<F> {
-    /// State at start. `wake` is the eventfd to add to when the writer sleeps.
+    /// `wake` is the pipeline's eventfd, which [`Self::arm_wake`] arms.
     pub fn new(wake: Option<Arc<OwnedFd>>) -> Arc<Self> {
         Arc::new(Self {
             answers: ArrayQueue::new(ANSWERS_MAX),
@@ -206,8 +196,8 @@ impl<F> Shared<F> {
         self.answers.pop()
     }
 
-    /// Says that the next segment is needed as it is.
-    pub(crate) fn want(&self) {
+    /// Requests the next segment now, even without all its zeros.
+    pub(crate) fn request_segment(&self) {
         if !self.wanted.swap(true, Ordering::Relaxed) {
             self.wake_helper();
         }
@@ -226,8 +216,8 @@ impl<F> Shared<F> {
         }
     }
 
-    /// Cancels `want`: the writer has received a segment.
-    pub(crate) fn have(&self) {
+    /// Cancels `request_segment`: the writer has received a segment.
+    pub(crate) fn cancel_request(&self) {
         self.wanted.store(false, Ordering::Relaxed);
     }
 
@@ -244,13 +234,13 @@ impl<F> Shared<F> {
         self.space_is_low.load(Ordering::Relaxed)
     }
 
-    /// Whether the segment in use may grow past its end: not on a disk that is nearly full, and not while nobody has
-    /// looked.
+    /// Whether the current segment may grow past its end. False on a disk that is nearly full, and until the
+    /// helper has checked the free space.
     pub fn may_grow(&self) -> bool {
         self.may_grow.load(Ordering::Relaxed)
     }
 
-    /// From now on the next answer wakes. If there is one already, it wakes at once.
+    /// Arranges for the next answer to signal the eventfd. If an answer is waiting, signals it now.
     pub fn arm_wake(&self) {
         self.wake_wanted.store(true, Ordering::Relaxed);
         // Pairs with the fence in `push`: either the helper sees the flag or we see its answer.
@@ -273,26 +263,25 @@ impl<F> Shared<F> {
         if self.wake_wanted.swap(false, Ordering::Relaxed)
             && let Some(wake) = &self.wake
         {
-            // If the eventfd counter is saturated, the write fails but the writer still wakes.
-            let _ = rustix::io::write(&**wake, &1u64.to_ne_bytes());
+            signal(wake);
         }
     }
 }
 
-/// The segment being made.
+/// The progress of the next segment.
 #[derive(Debug)]
 enum Stage<F> {
-    /// None yet; not before this time if the disk was full.
+    /// Not created yet. After a failure, the next attempt waits until `not_before`.
     Absent { not_before: Option<Instant> },
     /// Reserved and with a header; zeros follow.
     Zeroing(Segment<F>),
-    /// Handed over; the next is made when this one has got its name, that is, when it is in use.
+    /// The log has it. The following segment is created once this one is in use and renamed.
     HandedOver { sequence: u64 },
 }
 
-/// A segment whose name is not durable yet, because the disk is full.
+/// A rename that is not durable yet. It is retried after an error such as a full disk.
 #[derive(Clone, Copy, Debug)]
-struct Unnamed {
+struct PendingRename {
     sequence: u64,
     first: Zxid,
     /// The file has its name, and the directory is not synced.
@@ -309,39 +298,34 @@ pub struct Preparer<D: Directory> {
     stage: Stage<D::File>,
     /// Size of the next segment.
     segment_bytes: u64,
-    /// Their largest size, where it follows from use.
+    /// The usual limit of that size, if it adapts to the load.
     grows_to: Option<u64>,
-    /// The sizes of the newest segment with a name, and of the one that was made last.
+    /// The sizes of the segment that was renamed last, and of the one that was created last.
     named_bytes: u64,
     created_bytes: u64,
     /// No zeros are written before this time.
     zeros_from: Option<Instant>,
     next_sequence: u64,
-    /// When the next segment was made there was space for [`GROWTH_BYTES`] more.
+    /// After the next segment was created, [`GROWTH_BYTES`] were still free.
     has_free_space: bool,
-    /// A segment for whose name there was no space.
-    unnamed: Option<Unnamed>,
-    /// A segment that was deleted before it had its name, until the log requests its replacement.
-    deleted: Option<Unnamed>,
-    /// That segment and its used size, until it is copied.
+    /// A rename that has failed, and will be retried.
+    pending_rename: Option<PendingRename>,
+    /// The rename of a deleted segment, until the log requests its replacement.
+    deleted: Option<PendingRename>,
+    /// The deleted segment and its used size, until it is copied.
     to_copy: Option<(Segment<D::File>, u64)>,
     /// There was no file descriptor for the next segment, and this has been logged.
-    lacks_files: bool,
+    has_logged_no_descriptor: bool,
 }
 
 /// The result of one step of the helper.
 #[derive(Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each variant explains its field")]
 pub enum Step {
-    /// There is more to do, after this pause.
-    More {
-        /// Time to leave to others.
-        pause: Duration,
-    },
-    /// Nothing to do before the next request, or before this long has passed.
-    Idle {
-        /// When to look again without a request.
-        again: Option<Duration>,
-    },
+    /// More work follows after this `pause`, which leaves the disk to the log.
+    More { pause: Duration },
+    /// There is no work until the next request, or until the time `again` has passed.
+    Idle { again: Option<Duration> },
 }
 
 fn prepared_name(sequence: u64) -> String {
@@ -353,7 +337,8 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Whether this process (EMFILE) or the machine (ENFILE) has no file descriptor left. Passes, like a full disk (R6).
+/// Whether this process (EMFILE) or the machine (ENFILE) has no file descriptor left. That is transient, like
+/// a full disk (R6).
 pub fn lacks_descriptors(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
@@ -380,14 +365,14 @@ impl<D: Directory> Preparer<D> {
             zeros_from: None,
             next_sequence: 0,
             has_free_space: false,
-            unnamed: None,
+            pending_rename: None,
             deleted: None,
             to_copy: None,
-            lacks_files: false,
+            has_logged_no_descriptor: false,
         }
     }
 
-    /// The same, with segments that become larger with use, up to `bytes`, and smaller without.
+    /// Makes the size of the segments follow the load, up to `bytes`.
     pub(crate) fn growing_to(self, bytes: u64) -> Self {
         assert!(bytes.is_multiple_of(BLOCK_BYTES as u64) && bytes >= SEGMENT_BYTES_FIRST);
         Self { grows_to: Some(bytes), ..self }
@@ -410,8 +395,8 @@ impl<D: Directory> Preparer<D> {
         Ok(segment)
     }
 
-    /// The next segment, as large as it should be or, on a disk that is nearly full, as large as there is space for,
-    /// down to [`SEGMENT_BYTES_MIN`]: what is left of the disk is used before writes are refused.
+    /// Creates the next segment. On a disk that is nearly full, its size is halved until it fits, down to
+    /// [`SEGMENT_BYTES_MIN`]. So the remaining space is used before writes are refused.
     fn create(&mut self) -> io::Result<Segment<D::File>> {
         let mut bytes = self.segment_bytes;
         loop {
@@ -489,28 +474,28 @@ impl<D: Directory> Preparer<D> {
         self.shared.push(Answer::Failed(LogFailure::Segment { action, file, source: Arc::new(source) }));
     }
 
-    /// Does what was asked. Returns false when it was asked to end.
+    /// Handles a request. Returns false after [`Request::Stop`].
     pub fn serve(&mut self, request: Request<D::File>) -> bool {
         match request {
             Request::Name { sequence, first, before_bytes } => {
-                if let Some(most) = self.grows_to.filter(|_| before_bytes > 0) {
-                    self.segment_bytes = self.next_size(before_bytes, most);
+                if let Some(usual_max) = self.grows_to.filter(|_| before_bytes > 0) {
+                    self.segment_bytes = self.next_size(before_bytes, usual_max);
                 }
                 self.named_bytes = if sequence == 0 { self.segment_bytes } else { self.created_bytes };
-                self.name(Unnamed { sequence, first, is_renamed: false, not_before: None });
+                self.name(PendingRename { sequence, first, is_renamed: false, not_before: None });
                 if matches!(self.stage, Stage::HandedOver { sequence: ready } if ready == sequence) {
                     self.shared.may_grow.store(false, Ordering::Relaxed);
                     self.stage = Stage::Absent { not_before: None };
                 }
             }
             Request::Replace { segment, bytes } => {
-                let unnamed = self.deleted.take().expect("only a deleted segment is replaced");
+                let pending_rename = self.deleted.take().expect("only a deleted segment is replaced");
                 self.to_copy = Some((segment, bytes));
-                self.name(unnamed);
+                self.name(pending_rename);
             }
             Request::Trim { segment, bytes } => {
-                // Zeros after the last record are harmless, so a failure to cut them is too; a failure to sync is
-                // not, but all records in it were durable before.
+                // A failure is harmless: zeros may follow the last record, and all records are already
+                // durable.
                 let _ = self.directory.trim(&segment.file, bytes);
             }
             Request::Stop { unused } => {
@@ -529,26 +514,27 @@ impl<D: Directory> Preparer<D> {
         true
     }
 
-    /// The size of the next segment, after a log of `before_bytes`. `most` is the limit beside a small tree.
-    fn next_size(&self, before_bytes: u64, most: u64) -> u64 {
+    /// The size of the next segment, after a log of `before_bytes`. `usual_max` is the limit unless the tree
+    /// is large.
+    fn next_size(&self, before_bytes: u64, usual_max: u64) -> u64 {
         // A segment ends when the longest batch no longer fits.
         let was_full = before_bytes + HALF_BYTES as u64 >= self.named_bytes;
         let wanted = match was_full {
-            // Each further step would cost a snapshot.
-            true if before_bytes + HALF_BYTES as u64 >= most => u64::MAX,
+            // Go straight to the largest size, because each step on the way would cost a snapshot.
+            true if before_bytes + HALF_BYTES as u64 >= usual_max => u64::MAX,
             true => (before_bytes * GROWTH_FACTOR).next_multiple_of(SEGMENT_BYTES_FIRST),
             false => (before_bytes * EXPECTED_FACTOR).next_multiple_of(SEGMENT_BYTES_FIRST),
         };
         let large = self.shared.large_bytes.load(Ordering::Relaxed);
-        if wanted.min(large) <= most {
-            return wanted.min(most);
+        if wanted.min(large) <= usual_max {
+            return wanted.min(usual_max);
         }
         let share = self.directory.free_bytes().unwrap_or(0) / DISK_SHARE;
-        wanted.min(large).min(share).next_multiple_of(SEGMENT_BYTES_FIRST).max(most)
+        wanted.min(large).min(share).next_multiple_of(SEGMENT_BYTES_FIRST).max(usual_max)
     }
 
-    /// Gives a segment its name, durably; or notes that there was no space for it. Its records wait for that.
-    fn name(&mut self, mut segment: Unnamed) {
+    /// Renames a segment durably, or schedules a retry. Its records are not reported durable until then.
+    fn name(&mut self, mut segment: PendingRename) {
         let to = log_name(segment.first);
         let mut attempt = || {
             if !segment.is_renamed {
@@ -560,26 +546,28 @@ impl<D: Directory> Preparer<D> {
         };
         match attempt() {
             Ok(()) => {
-                if self.unnamed.take().is_some() {
-                    self.shared.space_is_low.store(false, Ordering::Relaxed);
-                }
+                self.end_rename_retries();
                 self.shared.push(Answer::Named(segment.sequence));
             }
             Err(error) if is_full(&error) => {
                 self.shared.space_is_low.store(true, Ordering::Relaxed);
-                self.unnamed = Some(Unnamed { not_before: None, ..segment });
+                self.pending_rename = Some(PendingRename { not_before: None, ..segment });
             }
             Err(error) if lacks_descriptors(&error) || is_gone(&error) && self.to_copy.is_some() => {
-                self.unnamed = Some(Unnamed { not_before: None, ..segment })
+                self.pending_rename = Some(PendingRename { not_before: None, ..segment })
             }
             Err(error) if is_gone(&error) && !segment.is_renamed => {
-                if self.unnamed.take().is_some() {
-                    self.shared.space_is_low.store(false, Ordering::Relaxed);
-                }
+                self.end_rename_retries();
                 self.deleted = Some(segment);
                 self.shared.push(Answer::Deleted);
             }
             Err(error) => self.fail("name the log segment", to, error),
+        }
+    }
+
+    fn end_rename_retries(&mut self) {
+        if self.pending_rename.take().is_some() {
+            self.shared.space_is_low.store(false, Ordering::Relaxed);
         }
     }
 
@@ -599,18 +587,22 @@ impl<D: Directory> Preparer<D> {
         Step::Idle { again: Some(SPACE_CHECK_INTERVAL) }
     }
 
-    /// There was no space for the next segment: it is made again later.
-    fn give_way(&mut self, now: Instant) -> Step {
-        self.report_free_bytes();
-        self.shared.space_is_low.store(true, Ordering::Relaxed);
+    /// Schedules another attempt to create the next segment.
+    fn retry_later(&mut self, now: Instant) -> Step {
         self.stage = Stage::Absent { not_before: Some(now + SPACE_RETRY) };
         Step::Idle { again: Some(SPACE_RETRY) }
+    }
+
+    fn retry_on_full_disk(&mut self, now: Instant) -> Step {
+        self.report_free_bytes();
+        self.shared.space_is_low.store(true, Ordering::Relaxed);
+        self.retry_later(now)
     }
 
     /// Handles a failed `action` on the next segment. On a full disk the segment is created again later; other errors are fatal.
     fn abandon(&mut self, now: Instant, sequence: u64, action: &'static str, error: io::Error) -> Step {
         if is_full(&error) && self.directory.remove(&prepared_name(sequence)).is_ok() {
-            return self.give_way(now);
+            return self.retry_on_full_disk(now);
         }
         self.fail(action, prepared_name(sequence), error);
         Step::Idle { again: None }
@@ -622,7 +614,7 @@ impl<D: Directory> Preparer<D> {
         if self.deleted.is_some() {
             return Step::Idle { again: None };
         }
-        if let Some(segment) = &mut self.unnamed {
+        if let Some(segment) = &mut self.pending_rename {
             let not_before = *segment.not_before.get_or_insert(now + SPACE_RETRY);
             if now < not_before {
                 return Step::Idle { again: Some(not_before - now) };
@@ -647,27 +639,23 @@ impl<D: Directory> Preparer<D> {
                     self.shared.may_grow.store(may_grow, Ordering::Relaxed);
                     let is_low = !self.has_free_space && !self.directory.overwrites_in_place();
                     self.shared.space_is_low.store(is_low, Ordering::Relaxed);
-                    self.lacks_files = false;
+                    self.has_logged_no_descriptor = false;
                     self.stage = Stage::Zeroing(segment);
                     Step::More { pause: Duration::ZERO }
                 }
-                Err(error) if is_full(&error) => self.give_way(now),
+                Err(error) if is_full(&error) => self.retry_on_full_disk(now),
                 // The server's check of its files refuses writes meanwhile.
-                Err(error) if is_gone(&error) => {
-                    self.stage = Stage::Absent { not_before: Some(now + SPACE_RETRY) };
-                    Step::Idle { again: Some(SPACE_RETRY) }
-                }
-                // Writes are taken meanwhile: without a next segment the one in use grows.
+                Err(error) if is_gone(&error) => self.retry_later(now),
+                // Writes are still accepted, and the current segment grows.
                 Err(error) if lacks_descriptors(&error) => {
                     self.shared.may_grow.store(true, Ordering::Relaxed);
-                    if !std::mem::replace(&mut self.lacks_files, true) {
+                    if !std::mem::replace(&mut self.has_logged_no_descriptor, true) {
                         log::warn!(
                             "no file descriptor for the next segment of the log ({error}): the one in use grows until \
                              there is one. Raise the limit on open files (ulimit -n, or LimitNOFILE= of its service)."
                         );
                     }
-                    self.stage = Stage::Absent { not_before: Some(now + SPACE_RETRY) };
-                    Step::Idle { again: Some(SPACE_RETRY) }
+                    self.retry_later(now)
                 }
                 Err(error) => {
                     self.fail("make the log segment", prepared_name(self.next_sequence), error);
@@ -676,20 +664,21 @@ impl<D: Directory> Preparer<D> {
             },
             Stage::Zeroing(mut segment) => {
                 let is_wanted = self.shared.wanted.load(Ordering::Relaxed);
-                // On a disk that is nearly full a write into space without zeros may fail for lack of a block to note them
-                // in, and the log with it: such a segment is zeroed first.
+                // On a disk that is nearly full, the first write to an unwritten extent can fail for lack of
+                // a metadata block, which would end the log. So there the segment gets all its zeros first.
                 let may_lack_zeros = self.has_free_space;
                 if is_wanted && may_lack_zeros || segment.zeroed_bytes == segment.reserved_bytes {
                     return self.hand_over(now, segment, is_wanted && may_lack_zeros);
                 }
-                if may_lack_zeros && self.must_zeros_wait(now) {
+                if may_lack_zeros && self.is_zeroing_paused(now) {
                     self.stage = Stage::Zeroing(segment);
                     return Step::More { pause: LONG_BATCH_POLL };
                 }
                 match self.zero_chunk(&mut segment) {
                     Ok(()) => {
                         self.stage = Stage::Zeroing(segment);
-                        // Three quarters of the disk's time are for flushes, unless they may have to wait for this.
+                        // Leave 75 % of the disk's time to flushes, unless the log may be waiting for these
+                        // zeros.
                         Step::More { pause: if may_lack_zeros { now.elapsed() * 3 } else { Duration::ZERO } }
                     }
                     Err(error) => self.abandon(now, segment.sequence, "write zeros to", error),
@@ -702,7 +691,7 @@ impl<D: Directory> Preparer<D> {
         }
     }
 
-    fn must_zeros_wait(&mut self, now: Instant) -> bool {
+    fn is_zeroing_paused(&mut self, now: Instant) -> bool {
         let Shared { wrote_long, wrote_many, .. } = &*self.shared;
         let [is_long, is_many] = [wrote_long, wrote_many].map(|flag| flag.swap(false, Ordering::Relaxed));
         if is_long || is_many && self.directory.first_write_is_cheap() {
@@ -712,8 +701,8 @@ impl<D: Directory> Preparer<D> {
     }
 
     fn hand_over(&mut self, now: Instant, segment: Segment<D::File>, is_wanted: bool) -> Step {
-        // Zeros become initialised extents with this sync; without it the first flushes pay for it, which is better
-        // than making a writer that is already out of space wait.
+        // This sync turns the zeros into initialized extents. A log that already needs the segment must not
+        // wait for it, so its first flushes do that work instead.
         if !is_wanted && let Err(error) = self.directory.sync(&segment.file) {
             return self.abandon(now, segment.sequence, "sync", error);
         }
@@ -723,7 +712,7 @@ impl<D: Directory> Preparer<D> {
         self.check_free_space()
     }
 
-    /// Runs until told to stop, or until the log is gone.
+    /// Runs until [`Request::Stop`], or until the log is dropped.
     pub fn run(mut self, requests: &Receiver<Request<D::File>>) {
         self.shared.helper.get_or_init(thread::current);
         let mut wait = Some(Duration::ZERO);

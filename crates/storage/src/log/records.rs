@@ -1,9 +1,10 @@
 //! The records of one log file, read from its bytes (rows P6, P7, P9).
 //!
-//! Pure. Reading never fails: it ends, and [`Ending`] gives the reason. Whether an ending is a torn tail or damage
-//! depends on the bytes after it and is decided in `tail`.
+//! This module does no I/O. Reading stops at the first bytes that are no good record, and [`Ending`] gives
+//! the reason. Whether an ending is a torn tail or damage depends on the bytes after it and is decided in
+//! `tail`.
 
-use super::segment::{LOG_HEADER, RECORD_END, RECORD_OVERHEAD_BYTES, checksum};
+use super::segment::{LOG_HEADER, PREFIX_BYTES, RECORD_END, RECORD_OVERHEAD_BYTES, checksum};
 use zkfast_wire::{TxnHeader, Zxid};
 
 /// One whole record with a matching checksum.
@@ -13,7 +14,7 @@ pub struct Record<'a> {
     pub offset: usize,
     /// File offset after its last byte.
     pub end: usize,
-    /// From its header.
+    /// The zxid in the transaction's header.
     pub zxid: Zxid,
     /// Header, body and perhaps a digest.
     pub transaction: &'a [u8],
@@ -84,12 +85,9 @@ pub(crate) fn claimed_bytes(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Reads the record at `offset`.
-///
-/// # Errors
-/// [`Ending`] if there is no good one.
 pub fn read(bytes: &[u8], offset: usize) -> Result<Record<'_>, Ending> {
     let rest = bytes.get(offset..).unwrap_or_default();
-    let Some(prefix) = rest.first_chunk::<12>() else { return Err(Ending::EndOfFile) };
+    let Some(prefix) = rest.first_chunk::<PREFIX_BYTES>() else { return Err(Ending::EndOfFile) };
     let sum = u64::from_be_bytes(*prefix.first_chunk().expect("12 bytes"));
     let length = i32::from_be_bytes(*prefix.last_chunk().expect("12 bytes"));
     if length == 0 {
@@ -102,13 +100,14 @@ pub fn read(bytes: &[u8], offset: usize) -> Result<Record<'_>, Ending> {
     let Some(record) = rest.get(..transaction_bytes + RECORD_OVERHEAD_BYTES) else {
         return Err(Ending::EndOfFile);
     };
-    let transaction = &record[12..12 + transaction_bytes];
+    let transaction = &record[PREFIX_BYTES..PREFIX_BYTES + transaction_bytes];
     if record[record.len() - 1] != RECORD_END {
         return Err(Ending::NoEndByte);
     }
     if sum != u64::from(checksum(transaction)) {
         return Err(Ending::Checksum);
     }
+    // The zxid follows the session (8 bytes) and the cxid (4).
     let zxid = Zxid(i64::from_be_bytes(*transaction[12..].first_chunk().expect("a whole header")));
     Ok(Record { offset, end: offset + record.len(), zxid, transaction })
 }

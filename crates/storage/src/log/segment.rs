@@ -6,36 +6,39 @@
 //!        T   zeros to the end of the file; the length field at T+8 is 0, which ends the file for every reader
 //! ```
 //!
-//! Two additions, out of sight of other readers. The dbid, which no reader verifies (P5) and Apache writes as 0, says
-//! whose file this is. And the last 32 bytes of the block in which a flush ends hold a *flush mark*, at least 12 zero
-//! bytes after the last record; Apache stops at the zero length before it. Only the newest mark survives (the next flush
-//! rewrites that block), and that is the one recovery needs. It says
-//! - where the flush began and ended, and how much of it is zeros of its own: that tells a torn flush, which nobody was
-//!   told of, from damage to records that were acknowledged;
-//! - which transaction was the last in the log before this file: that tells a lost file from a zxid that no transaction
-//!   ever had.
+//! zkfast adds two things that other readers ignore. The dbid, which no reader verifies (P5) and Apache
+//! writes as 0, identifies the file as zkfast's. And the last 32 bytes of the block in which a flush ends
+//! hold a *flush mark*. At least 12 zero bytes precede it, so Apache stops at a zero length first. The next
+//! flush rewrites that block, so only the newest mark survives, which is the one that recovery needs. It
+//! records:
+//! - where the flush began and ended, and how many of its sectors hold only zeros. That distinguishes a torn
+//!   flush, which was never acknowledged, from damage to acknowledged records.
+//! - the last transaction before this file. That distinguishes a lost file from a zxid that was never used.
 //!
 //! Earlier releases had several writes in flight, with no space for flush marks. The last 32 bytes of such a file hold a
 //! *progress mark* for them, which records how far the file was durable when they began. It is removed when the file is
 //! trimmed.
 //!
-//! Pure: bytes in, bytes out.
+//! This module does no I/O.
 
 use zkfast_wire::Zxid;
 
-/// Unit of every write: O_DIRECT wants the device's logical block, 512 or 4096 bytes.
+/// Unit of every write: O_DIRECT requires the device's logical block, 512 or 4096 bytes.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// First bytes of each log file of ours.
+/// The header of each log file that zkfast writes.
 pub const LOG_HEADER: [u8; 16] = *b"ZKLG\x00\x00\x00\x02zkfast\x00\x01";
 
-/// Whether a log file with these bytes was begun by this kind of server.
+/// Whether zkfast created the log file that begins with these bytes.
 pub fn is_own(file: &[u8]) -> bool {
     file.starts_with(&LOG_HEADER)
 }
 
+/// Bytes of the checksum and the length in front of a transaction.
+pub(crate) const PREFIX_BYTES: usize = 8 + 4;
+
 /// Bytes that a record adds to its transaction: checksum, length, end byte.
-pub const RECORD_OVERHEAD_BYTES: usize = 8 + 4 + 1;
+pub const RECORD_OVERHEAD_BYTES: usize = PREFIX_BYTES + 1;
 
 /// Last byte of each record.
 pub(crate) const RECORD_END: u8 = b'B';
@@ -58,7 +61,7 @@ pub fn log_name(first: Zxid) -> String {
     format!("log.{:x}", first.0)
 }
 
-/// Bytes that [`checksum`] takes at once. It takes what is left at the end one by one.
+/// [`checksum`] processes this many bytes at once with SIMD, and the remainder byte by byte.
 pub(crate) const CHECKSUM_STEP: usize = 32;
 
 /// Adler-32 as Java's `Adler32` computes it: of the transaction bytes, starting from 1.
@@ -70,27 +73,28 @@ pub fn checksum(bytes: &[u8]) -> u32 {
 /// Writes one record at the start of `out`; returns its length.
 ///
 /// # Panics
-/// If `out` is too short or the transaction is 2 GiB or longer; the window checks both before.
+/// If `out` is too short or the transaction is 2 GiB or longer.
 #[inline]
 pub fn put_record(out: &mut [u8], transaction: &[u8]) -> usize {
     let bytes = RECORD_OVERHEAD_BYTES + transaction.len();
-    out[..12].copy_from_slice(&record_head(checksum(transaction), transaction.len()));
-    out[12..bytes - 1].copy_from_slice(transaction);
+    out[..PREFIX_BYTES].copy_from_slice(&record_head(checksum(transaction), transaction.len()));
+    out[PREFIX_BYTES..bytes - 1].copy_from_slice(transaction);
     out[bytes - 1] = RECORD_END;
     bytes
 }
 
-/// The same where up to [`CHECKSUM_STEP`] bytes after the record may be overwritten, which is faster: the checksum goes over whole
-/// steps, and is then corrected for the zeros that fill the last one.
+/// A faster [`put_record`] that may overwrite up to [`CHECKSUM_STEP`] bytes after the record. It pads the
+/// transaction with zeros to whole steps, and then corrects the checksum for that padding.
 #[inline]
 pub(crate) fn put_record_with_slack(out: &mut [u8], transaction: &[u8]) -> usize {
     const MODULUS: u32 = 65_521;
-    let (head, body) = out.split_first_chunk_mut::<12>().expect("the window has checked the length");
+    let (head, body) =
+        out.split_first_chunk_mut::<PREFIX_BYTES>().expect("the window has checked the length");
     let (length, padded) = (transaction.len(), transaction.len().next_multiple_of(CHECKSUM_STEP));
     body[length..length + CHECKSUM_STEP].fill(0);
     body[..length].copy_from_slice(transaction);
     let sum = checksum(&body[..padded]);
-    // Each zero has added the low half to the high one.
+    // In Adler-32, each zero byte has added the low 16 bits to the high 16 bits.
     let (low, high) = (sum & 0xffff, sum >> 16);
     let high = (high + (padded - length) as u32 * (MODULUS - low)) % MODULUS;
     *head = record_head(high << 16 | low, length);
@@ -99,10 +103,10 @@ pub(crate) fn put_record_with_slack(out: &mut [u8], transaction: &[u8]) -> usize
 }
 
 #[inline]
-fn record_head(checksum: u32, length: usize) -> [u8; 12] {
+fn record_head(checksum: u32, length: usize) -> [u8; PREFIX_BYTES] {
     let length = i32::try_from(length).expect("a transaction is shorter than 2 GiB");
     assert!(length > 0, "a record of length 0 would end the file for every reader");
-    let mut head = [0; 12];
+    let mut head = [0; PREFIX_BYTES];
     head[4..8].copy_from_slice(&checksum.to_be_bytes());
     head[8..].copy_from_slice(&length.to_be_bytes());
     head
@@ -136,7 +140,7 @@ pub struct FlushMark {
     pub end: u64,
     /// The last transaction in the log before the first one of this file; the same in every mark of a file.
     pub previous: Zxid,
-    /// How many portions of the flush, between `begin` and `end`, are all zeros because the records are.
+    /// How many portions of the flush are all zeros, because its records contain those zeros.
     pub zero_portions: u32,
 }
 
@@ -147,7 +151,7 @@ impl FlushMark {
         Self::file_end(end) - MARK_BYTES as u64
     }
 
-    /// File offset after that mark: so long is a finished file.
+    /// File offset after that mark, which is the length of a finished file.
     #[inline]
     pub const fn file_end(end: u64) -> u64 {
         block_ceiling(end + (MARK_GAP_BYTES + MARK_BYTES) as u64)
@@ -217,7 +221,7 @@ impl ProgressMark {
     }
 }
 
-/// The portions of what lies from file offset `begin` up to `end`: the offsets of each.
+/// Splits the file range from `begin` to `end` at the sector boundaries.
 pub(crate) fn portions(begin: usize, end: usize) -> impl Iterator<Item = std::ops::Range<usize>> {
     let mut from = begin;
     std::iter::from_fn(move || {
@@ -230,7 +234,7 @@ pub(crate) fn portions(begin: usize, end: usize) -> impl Iterator<Item = std::op
 
 /// Whether all bytes are 0.
 pub fn is_zero(bytes: &[u8]) -> bool {
-    // In words: there are up to 64 MiB of zeros to see through.
+    // Compare 16 bytes at a time, because a file may end with 64 MiB of zeros.
     let (words, tail) = bytes.as_chunks::<16>();
     words.iter().all(|word| *word == [0; 16]) && tail.iter().all(|&byte| byte == 0)
 }
@@ -242,7 +246,7 @@ const _: () = assert!(LOG_HEADER.len() + MARK_GAP_BYTES + MARK_BYTES < BLOCK_BYT
 mod tests {
     use super::*;
 
-    /// Danger: a record whose checksum no reader arrives at, for some length or content.
+    /// Danger: the correction for the padding gives a wrong checksum for some length or content.
     #[test]
     fn a_record_is_the_same_with_slack() {
         let mut random = fastrand::Rng::with_seed(1);

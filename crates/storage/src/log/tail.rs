@@ -1,17 +1,18 @@
 //! Classifies the end of a log: a clean end, a torn flush, or damage.
 //!
-//! Why it matters: a flush that the power cut may leave any subset of its 512-byte sectors, so a good record may
-//! follow a bad one although nobody was told of either; cutting both is right. A bad record among acknowledged ones
-//! looks alike, and cutting there loses writes that clients rely on (FAST'18, "Protocol-Aware Recovery").
+//! A power cut may leave any subset of the 512-byte sectors of a flush. So a good record may follow a bad one
+//! although neither was acknowledged, and truncating both is right. Damage among acknowledged records looks
+//! the same, but truncating there loses writes that clients rely on (FAST'18, "Protocol-Aware Recovery").
 //!
-//! The flush mark distinguishes them: the newest mark records where the last flush that left one began and ended. Such
-//! a flush is alone in flight, so all before its beginning was durable when it began and must be intact. Within that
-//! flush lost sectors can be recognised: they still have their previous content, zeros or an older mark. A record may
-//! hold zeros of its own; how many portions of the flush do is in the mark, so a lost one makes more than that.
+//! The *flush mark* (`segment.rs`) distinguishes the two. It ends each flush, and records where that flush
+//! began and ended. Only one flush is in flight at a time, so all earlier bytes were durable and must be
+//! intact. Within the flush, a lost sector still has its previous content: zeros or an older mark. Records
+//! may contain zeros too, so the mark counts the *portions* (the parts of the flush within one sector) that
+//! are all zeros. A lost sector exceeds that count.
 //!
-//! The concurrent writes of earlier releases left a progress mark in place of theirs. A hole before the offset that it
-//! names is damage (0). After it they are checked as one flush without a mark (8): they are no longer than one, and have no
-//! sector of zeros of their own.
+//! Earlier releases had several writes in flight, and left one *progress mark* with a durable offset instead.
+//! A hole before that offset is damage (row 0). The writes after it are checked as one flush without a mark
+//! (row 8), because together they are no longer than one flush, and contain no sector of zeros.
 //!
 //! | # | whose file | newest mark | first bad byte | after it | verdict |
 //! |---|---|---|---|---|---|
@@ -28,26 +29,27 @@
 //! | 10 | another's | none | anything | a lost sector, no good record | torn |
 //! | 11 | any | none | anything | else | damage |
 //!
-//! These cases stay ambiguous: bytes of the very last flush, or after the offset of a progress mark, that rotted into
-//! nothing but zeros, a whole sector of them, are taken for a sector that never arrived (4); so is damage to that flush
-//! where its mark is gone as well (8), and to the last record of another server's log, whose zeros nobody counted (10).
-//! Not ambiguous: flipped bits anywhere in a log with its mark, and whatever lies before the last flush. A file of ours
-//! that was cut has no mark and no whole blocks, and whatever is wrong in it is damage. That includes an end
-//! inside a record: we write only whole blocks, so another program has shortened such a file.
+//! "Own" files are zkfast's, and "another's" are Apache's. Three kinds of damage are mistaken for a torn
+//! flush: a whole sector that has turned into zeros in the last flush or after the offset of a progress mark
+//! (row 4), such damage to the last flush if its mark is gone too (row 8), and such damage to the last record
+//! of Apache's log, which does not count its zeros (row 10). Flipped bits in a log with a mark are always
+//! detected, and so is any damage before the last flush. zkfast writes only whole blocks. So if its file has
+//! no mark and ends inside a block, another program has shortened it, and any fault in it is damage, even an
+//! end inside a record.
 //!
-//! Only the last log with anything in it may be torn; the caller sees to that. Pure.
+//! The caller checks that only the last non-empty log is torn. This module does no I/O.
 
 use super::{
     records::{self, Ending},
     segment::{
-        BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, ProgressMark, RECORD_END, RECORD_OVERHEAD_BYTES,
-        SECTOR_BYTES, is_own, is_zero, portions,
+        BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, PREFIX_BYTES, ProgressMark, RECORD_END,
+        RECORD_OVERHEAD_BYTES, SECTOR_BYTES, is_own, is_zero, portions,
     },
     window::HALF_BYTES,
 };
 use zkfast_wire::{TxnHeader, Zxid};
 
-/// No flush is longer, but for one that is a single record.
+/// The longest flush, unless it consists of a single record.
 const FLUSH_BYTES_MAX: usize = HALF_BYTES;
 
 /// The classification of the end of a log file.
@@ -90,7 +92,7 @@ pub fn judge(bytes: &[u8], end: usize, ending: Ending, last: Zxid) -> Verdict {
                 Some((begin, _))
                     if may_lack_its_mark
                         && has_lost_sector(bytes, end, begin)
-                        && last_good_record_behind(bytes, end, last) - end <= FLUSH_BYTES_MAX =>
+                        && end_of_last_good_record(bytes, end, last) - end <= FLUSH_BYTES_MAX =>
                 {
                     Verdict::Torn
                 }
@@ -100,7 +102,8 @@ pub fn judge(bytes: &[u8], end: usize, ending: Ending, last: Zxid) -> Verdict {
     }
 }
 
-/// The same for a file that may have unreadable blocks. They can hide the mark that proves a bad record to be acknowledged.
+/// Like [`judge`], for a file that may have unreadable blocks. Such blocks can hide the mark that proves a
+/// bad record to be acknowledged.
 pub(crate) fn judge_with_gaps(
     bytes: &[u8],
     end: usize,
@@ -128,10 +131,11 @@ pub fn progress(bytes: &[u8]) -> Option<ProgressMark> {
     ProgressMark::decode(bytes.last_chunk()?, bytes.len() as u64)
 }
 
-/// Whether the bad record at `at` has its checksum and its end byte with another length. No lost sector does that, and a length
-/// that reaches into the zeros after the log would pass for one.
+/// Whether the bad record at `at` would have a valid checksum and end byte with a different length. A lost
+/// sector cannot cause that, but a damaged length that reaches into the padding would look like a lost
+/// sector.
 fn is_whole_but_for_its_length(bytes: &[u8], at: usize) -> bool {
-    let Some((prefix, rest)) = bytes[at..].split_first_chunk::<12>() else { return false };
+    let Some((prefix, rest)) = bytes[at..].split_first_chunk::<PREFIX_BYTES>() else { return false };
     let expected = u64::from_be_bytes(*prefix.first_chunk().expect("12 bytes"));
     let (mut sum, mut summed) = (simd_adler32::Adler32::new(), 0);
     let mut ends =
@@ -160,7 +164,7 @@ fn previous_of_mark(bytes: &[u8], end: u64) -> Option<Zxid> {
     of_flush.or_else(|| ProgressMark::decode(bytes, end).map(|mark| mark.previous))
 }
 
-/// Where the bytes before `end` stop, a mark of either kind left out.
+/// Returns `end`, or the offset of the flush or progress mark that ends there.
 fn without_mark(bytes: &[u8], end: usize) -> usize {
     let has_mark = end.is_multiple_of(BLOCK_BYTES) && previous_of_mark(&bytes[..end], end as u64).is_some();
     if has_mark { end - MARK_BYTES } else { end }
@@ -199,8 +203,8 @@ fn is_blank(bytes: &[u8], from: usize) -> bool {
     true
 }
 
-/// Whether a sector of the flush that left `mark`, the newest, never arrived: it has the mark of an earlier flush still,
-/// or there are more zeros than were written.
+/// Whether a sector of the newest flush, which `mark` describes, never reached the disk. Such a sector still
+/// has an earlier mark, or the flush has more zeros than were written.
 fn has_lost_portion(bytes: &[u8], mark: FlushMark) -> bool {
     let mut zeros = 0;
     for portion in portions(mark.begin as usize, mark.end as usize) {
@@ -216,13 +220,13 @@ fn has_lost_portion(bytes: &[u8], mark: FlushMark) -> bool {
 /// Whether a sector of the bad record at `at`, which ends at `bound` or before, still reads as zeros, or zeros and an
 /// older mark. The record may have zeros of its own there.
 pub(crate) fn has_lost_sector(bytes: &[u8], at: usize, bound: usize) -> bool {
-    // The checksum's upper half is zero in every record, so those four bytes testify nothing.
+    // The checksum's upper half is zero in every record, so those four bytes prove nothing.
     let start = at + 4;
     let length = bytes.get(at + 8..at + 12).map_or(0, |length| {
         i32::from_be_bytes(*length.first_chunk().expect("four bytes")).try_into().unwrap_or(0usize)
     });
     let end = match length {
-        // The length itself may be lost: then within the sectors of the record's first bytes.
+        // The length itself may be lost. Then check the sectors of the shortest possible record.
         0 => at + TxnHeader::ENCODED_BYTES + RECORD_OVERHEAD_BYTES,
         length => at.saturating_add(length).saturating_add(RECORD_OVERHEAD_BYTES),
     }
@@ -230,7 +234,7 @@ pub(crate) fn has_lost_sector(bytes: &[u8], at: usize, bound: usize) -> bool {
     .min(bytes.len());
     portions(start, end).any(|portion| {
         let zeros_end = without_mark(bytes, sector_end(bytes, portion.start));
-        // We write whole sectors: one with anything after the record has arrived.
+        // zkfast writes whole sectors, so a sector with any data after the record has reached the disk.
         let zeros_end = if is_own(bytes) { zeros_end } else { zeros_end.min(portion.end) };
         is_zero(&bytes[portion.start..zeros_end.max(portion.start)])
     })
@@ -241,9 +245,9 @@ pub(crate) fn good_record_from(bytes: &[u8], from: usize, last: Zxid) -> Option<
     let shortest = RECORD_OVERHEAD_BYTES + TxnHeader::ENCODED_BYTES;
     let mut at = from;
     while at + shortest <= bytes.len() {
-        // Through zeros in large steps: a record's checksum and length lie within 12 bytes.
-        if at + 4096 <= bytes.len() && is_zero(&bytes[at..at + 4096]) {
-            at += 4096 - 12;
+        // Skip zeros a block at a time. A record's checksum and length are never all zeros.
+        if at + BLOCK_BYTES <= bytes.len() && is_zero(&bytes[at..at + BLOCK_BYTES]) {
+            at += BLOCK_BYTES - PREFIX_BYTES;
             continue;
         }
         if bytes[at..at + 4] == [0; 4]
@@ -258,7 +262,7 @@ pub(crate) fn good_record_from(bytes: &[u8], from: usize, last: Zxid) -> Option<
 }
 
 /// End of the last good record after the bad one at `at`; `at` if there is none.
-fn last_good_record_behind(bytes: &[u8], at: usize, last: Zxid) -> usize {
+fn end_of_last_good_record(bytes: &[u8], at: usize, last: Zxid) -> usize {
     let (mut found, mut from) = (at, at + 1);
     while let Some((_, end)) = good_record_from(bytes, from, last) {
         (found, from) = (end, end);
@@ -411,7 +415,8 @@ mod tests {
         }
     }
 
-    /// A zeroed page among acknowledged records ends the file for Apache: silent loss. The mark gives it away.
+    /// Apache takes a zeroed page among acknowledged records for the end of the file, and silently loses the
+    /// rest. The flush mark reveals the damage.
     #[test]
     fn acknowledged_records_that_read_as_zeros_are_damage() {
         let (mut bytes, ranges) = log(&[&[2000, 2000, 2000, 2000], &[2000], &[50]], 65536);

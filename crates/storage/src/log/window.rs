@@ -1,10 +1,12 @@
-//! The memory in which batches are laid out before they are written.
+//! The write buffers in which the log encodes its batches.
 //!
-//! Two halves, each an anonymous map aligned to a page: while the kernel reads one, records are appended to the other.
-//! So the bytes of a write never change under the device (a single ring would share its last block between the write
-//! in flight and the next batch, which checksumming block layers punish), and a batch is always one contiguous write.
+//! The log has two buffers. Together they are its *window*, and each is a [`Half`]: a page-aligned anonymous
+//! map. Records are appended to one while the kernel reads the other. So a batch is always one contiguous
+//! write, and its bytes never change during that write. A single ring buffer would share a block between the
+//! write in flight and the next batch, which causes errors in block layers that compute checksums.
 //!
-//! A half is *owned* by the thread that may touch it: the log while it is being filled, the flusher while it is in flight.
+//! The log owns a half while it is being filled, and the flusher owns it while it is in flight. Each batch
+//! ends with a *flush mark* (`segment.rs`).
 
 use super::segment::{
     BLOCK_BYTES, CHECKSUM_STEP, FlushMark, LOG_HEADER, MARK_BYTES, MARK_GAP_BYTES, RECORD_OVERHEAD_BYTES,
@@ -14,36 +16,30 @@ use memmap2::MmapMut;
 use std::io;
 use zkfast_wire::Zxid;
 
-/// Bytes of a half: one record of the default `jute.maxbuffer` (1 MiB) and what is around it, or 5,000 records of
-/// 200 bytes, five times what 64 connections with 16 requests in flight each can bring. Two of them, 2.5 MiB, are
-/// registered with the ring and count against RLIMIT_MEMLOCK, of which 8 MiB is the usual allowance.
+/// The size of a half. It holds one record of the default `jute.maxbuffer` (1 MiB) with its overhead. It also
+/// holds 5,000 records of 200 bytes, five times what 64 connections with 16 requests in flight each can send.
+/// Both halves, 2.5 MiB, are registered with io_uring and count against RLIMIT_MEMLOCK, which is usually 8
+/// MiB.
 pub const HALF_BYTES: usize = 1280 * 1024;
 
-// The space that is kept for the mark is the slack of the last record.
+// `put_record_with_slack` writes past the last record, into the space that is kept for the mark.
 const _: () = assert!(CHECKSUM_STEP <= MARK_GAP_BYTES + MARK_BYTES);
 
 /// One half of the window.
 #[derive(Debug)]
 pub struct Half {
     map: MmapMut,
-    /// Index in the ring's table of registered buffers.
-    registered: Option<u16>,
-    /// Bytes laid out so far.
+    /// The index in io_uring's table of registered buffers, if it is registered.
+    pub(crate) registered: Option<u16>,
     filled_bytes: usize,
 }
 
 impl Half {
     /// A half of at least `bytes` bytes, its pages present.
     pub fn new(bytes: usize) -> io::Result<Self> {
-        let mut half = Self::untouched(bytes)?;
-        // Touch every page now: a page fault belongs here, not in the first flush.
-        half.map.fill(0);
-        Ok(half)
-    }
-
-    /// Creates a buffer that takes memory only as it is used.
-    pub(crate) fn untouched(bytes: usize) -> io::Result<Self> {
-        let map = MmapMut::map_anon(bytes.next_multiple_of(BLOCK_BYTES))?;
+        let mut map = MmapMut::map_anon(bytes.next_multiple_of(BLOCK_BYTES))?;
+        // Touch every page now, so that the first flush has no page faults.
+        map.fill(0);
         Ok(Self { map, registered: None, filled_bytes: 0 })
     }
 
@@ -59,17 +55,7 @@ impl Half {
         &self.map
     }
 
-    /// Index in the ring's table of registered buffers, if it is there.
-    pub(crate) fn registered(&self) -> Option<u16> {
-        self.registered
-    }
-
-    /// Remembers the index under which the ring registered this memory.
-    pub(crate) fn set_registered(&mut self, index: u16) {
-        self.registered = Some(index);
-    }
-
-    /// Bytes laid out so far, the part that an earlier flush already wrote included.
+    /// The bytes in use, including the partial block that an earlier flush has already written.
     #[inline]
     pub fn filled_bytes(&self) -> usize {
         self.filled_bytes
@@ -90,7 +76,8 @@ impl Half {
         self.filled_bytes = LOG_HEADER.len();
     }
 
-    /// Starts where `before` ended: its last, partial block is written again with what follows.
+    /// Continues after the batch in `before`. Its last, partial block is copied, to be written again with the
+    /// new records.
     pub fn begin_behind(&mut self, before: &Half) {
         let partial_bytes = before.filled_bytes % BLOCK_BYTES;
         let block = before.filled_bytes - partial_bytes;
@@ -102,8 +89,8 @@ impl Half {
         portions(from, until).filter(|portion| is_zero(&self.map[portion.clone()])).count()
     }
 
-    /// Takes over what `other`, which this half replaces, has laid out.
-    pub(crate) fn begin_like(&mut self, other: &Half) {
+    /// Copies the content of `other`, which this half replaces.
+    pub(crate) fn copy_from(&mut self, other: &Half) {
         self.map[..other.filled_bytes].copy_from_slice(&other.map[..other.filled_bytes]);
         self.filled_bytes = other.filled_bytes;
     }
@@ -118,9 +105,11 @@ impl Half {
         bytes
     }
 
-    /// Ends a batch that will be written at file offset `file_offset` and whose first record begins at `begin`: zeros up
-    /// to the end of the block and the mark into its last bytes. `previous` is the last transaction before this file.
-    /// Returns the length of the write.
+    /// Completes the batch: pads it with zeros to the end of a block, and puts the flush mark into that
+    /// block's last bytes. Returns the length of the write.
+    ///
+    /// The batch will be written at `file_offset`, and its first record lies at the file offset `begin`.
+    /// `previous` is the last transaction before this file.
     pub fn seal(&mut self, file_offset: u64, begin: u64, previous: Zxid) -> usize {
         assert!(file_offset.is_multiple_of(BLOCK_BYTES as u64));
         let end = file_offset + self.filled_bytes as u64;

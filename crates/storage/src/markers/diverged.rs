@@ -1,12 +1,11 @@
 //! `diverged`: this member has met a leader whose history lacks transactions that this member has recorded as
 //! committed.
 //!
-//! The file lies beside the epoch files in `dataDir/version-2`, where Apache's server passes it over. Only its presence counts;
-//! its text is for the operator.
+//! The file lies beside the epoch files in `dataDir/version-2`, where Apache's server ignores it. Only its
+//! presence counts; its text is for the operator.
 
-use crate::data_dirs::{create_anew, sync_names};
+use crate::data_dirs::{create_anew, remove_durably, sync_names};
 use std::{
-    fs,
     io::{self, Write},
     path::Path,
 };
@@ -17,7 +16,7 @@ pub const REASON: &str = "it has diverged: it has committed writes that the lead
 /// The name of the file.
 pub const NAME: &str = "diverged";
 
-/// Whether the file is there. One that cannot be looked at counts as there.
+/// Whether the file exists. True also if that cannot be determined.
 pub fn exists(directory: &Path) -> bool {
     directory.join(NAME).try_exists().unwrap_or(true)
 }
@@ -25,7 +24,7 @@ pub fn exists(directory: &Path) -> bool {
 /// Creates the file; durable on return.
 ///
 /// # Errors
-/// What the system says. On a full disk the file may be there without its text, which is as good.
+/// On a full disk, the file may exist without its text, which has the same effect.
 pub fn write(directory: &Path, text: &str) -> io::Result<()> {
     let mut file = create_anew(&directory.join(NAME))?;
     sync_names(directory)?;
@@ -34,12 +33,6 @@ pub fn write(directory: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Removes the file if it is there; durable on return.
-///
-/// # Errors
-/// What the system says.
 pub fn remove(directory: &Path) -> io::Result<()> {
-    match fs::remove_file(directory.join(NAME)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        outcome => outcome.and_then(|()| sync_names(directory)),
-    }
+    remove_durably(directory, NAME)
 }

@@ -1,8 +1,8 @@
 //! `currentEpoch` and `acceptedEpoch` (row Q71; ZooKeeper's `QuorumPeer`).
 //!
-//! ASCII decimal in `dataDir/version-2`. After a crash there is the old number or the new one
-//! (ZOOKEEPER-1653, 2307: half-written epochs kept servers from starting). A write blocks. `zkfast_zab`
-//! handles epochs that contradict one another or the log.
+//! Each is a file in `dataDir/version-2` with a decimal number. After a crash it holds the old number or the
+//! new one (ZOOKEEPER-1653, 2307: half-written epochs kept servers from starting). A write blocks.
+//! `zkfast_zab` handles epochs that contradict one another or the log.
 
 use super::{small_file, watched};
 use std::{
@@ -11,7 +11,7 @@ use std::{
 };
 use zkfast_wire::Epoch;
 
-/// Which of the two numbers.
+/// One of the two epoch files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EpochFile {
     /// Epoch whose history this server has taken over (persisted before it acknowledges NEWLEADER).
@@ -29,9 +29,10 @@ impl EpochFile {
         }
     }
 
-    /// A hint on the value to write into a damaged file. A promise must not be taken back, so an accepted epoch may be
-    /// too high but not too low; the leader to whom it was made has accepted it too.
-    const fn fix(self) -> &'static str {
+    /// A hint on the value to write into a damaged file. An accepted epoch is a promise to a leader, so it
+    /// may be too high but never too low. That leader has accepted the same epoch, so the highest value in
+    /// the ensemble is safe.
+    const fn repair_hint(self) -> &'static str {
         match self {
             Self::Current => "write the epoch of the newest zxid into it",
             Self::Accepted => {
@@ -44,33 +45,18 @@ impl EpochFile {
 
 /// Why the epochs are unusable.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum EpochError {
-    /// Not a decimal number, or one that no zxid has room for.
-    #[error("{} does not hold an epoch but {found:?}: {}; or check with `zkfast status` that the other servers have a leader and that your data is there, then move this server's version-2 directory aside and let it copy their state", path.display(), file.fix())]
-    NotANumber {
-        /// Which number.
-        file: EpochFile,
-        /// The file.
-        path: PathBuf,
-        /// Its first line, cut to 64 characters.
-        found: String,
-    },
+    /// The file holds no decimal number, or one that does not fit into a zxid. `found` is the start of its
+    /// first line.
+    #[error("{} does not hold an epoch but {found:?}: {}; or check with `zkfast status` that the other servers have a leader and that your data is there, then move this server's version-2 directory aside and let it copy their state", path.display(), file.repair_hint())]
+    NotANumber { file: EpochFile, path: PathBuf, found: String },
     /// A file operation failed.
     #[error("cannot {action} {}: {source}", path.display())]
-    Io {
-        /// The operation that failed.
-        action: &'static str,
-        /// On what.
-        path: PathBuf,
-        /// The underlying I/O error.
-        source: io::Error,
-    },
+    Io { action: &'static str, path: PathBuf, source: io::Error },
 }
 
 /// Reads one number; `None` if there is no such file.
-///
-/// # Errors
-/// [`EpochError::NotANumber`], [`EpochError::Io`].
 pub fn read(directory: &Path, file: EpochFile) -> Result<Option<Epoch>, EpochError> {
     let path = directory.join(file.name());
     let text = match fs::read(&path) {
@@ -86,13 +72,14 @@ pub fn read(directory: &Path, file: EpochFile) -> Result<Option<Epoch>, EpochErr
     }
 }
 
-/// Writes one number; durable on return, if the name of an existing file is.
+/// Writes one number; durable on return. An existing file may be overwritten in place, so its name must
+/// already be durable.
 ///
 /// # Errors
 /// [`EpochError::Io`]: the file holds the old number or the new one.
 pub fn write(directory: &Path, file: EpochFile, epoch: Epoch) -> Result<(), EpochError> {
     let (path, text) = (directory.join(file.name()), epoch.0.to_string());
-    // A crash may have left it, and Apache would read it at its next start.
+    // A crash may have left the temporary file, and Apache would read it at its next start.
     let _ = fs::remove_file(path.with_added_extension("tmp"));
     watched::change(directory, file.name(), Some(&text), || small_file::write(directory, file.name(), &text))
         .map_err(|error| EpochError::Io { action: error.action, path, source: error.source })

@@ -1,7 +1,8 @@
 //! Recreates the small files of a running server when another program deletes them.
 //!
-//! The server keeps the content of each in memory. All writers go through `watched::change`, so a file never comes back with older
-//! content: an older `acceptedEpoch` would revoke a promise. `diverged` is not among them, because operators remove it on purpose.
+//! The server keeps the content of each in memory. All writers go through `watched::change`, so a file never
+//! comes back with older content: an older `acceptedEpoch` would revoke a promise. The file `diverged` is not
+//! recreated, because operators remove it on purpose.
 
 use super::{
     epochs::EpochFile,
@@ -42,8 +43,8 @@ impl HelperFiles {
     /// Reads the files, and follows their changes from now on.
     pub fn watch(dirs: &DataDirs) -> Self {
         let second = (!dirs.is_one()).then_some(&dirs.logs);
-        let places = NAMES.map(|name| (&dirs.snapshots, name)).into_iter();
-        let files: Vec<_> = places
+        let locations = NAMES.map(|name| (&dirs.snapshots, name)).into_iter();
+        let files: Vec<_> = locations
             .chain(second.map(|logs| (logs, origin::NAME)))
             .map(|(directory, name)| {
                 let text = Mutex::new(fs::read_to_string(directory.join(name)).ok());

@@ -1,9 +1,10 @@
 //! One server per data directory.
 //!
-//! Two servers on one directory would write over each other's acknowledged records. An advisory lock (`flock`) on
-//! `zkfast.lock` goes with the process, however it ends, so there is no stale lock to remove by hand. The directory itself is
-//! locked too, in case another program deletes the file. Where `flock` fails, the file's text decides
-//! (`holder`). Apache takes no lock and does not see this one, so `occupant` looks for it first.
+//! Two servers on one directory would write over each other's acknowledged records. An advisory lock
+//! (`flock`) on `zkfast.lock` ends with the process, however that ends, so there is no stale lock to remove
+//! by hand. The directory itself is locked too, in case another program deletes the file. Where `flock`
+//! fails, the file's text decides (`holder`). Apache takes no lock and does not see this one, so `occupant`
+//! looks for it first.
 
 mod holder;
 mod occupant;
@@ -13,7 +14,7 @@ pub use holder::{is_held_by, last_holder};
 pub use occupant::{Occupant, await_vacancy};
 pub use open_files::has_writer;
 
-use crate::device::map;
+use crate::{data_dirs::identity, device::map};
 use holder::Holder;
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -39,50 +40,32 @@ pub struct DirectoryLock {
 
 const CHOWN: &str = "; give the directory and its files to the user that runs the server (chown)";
 
-/// Why the directory is not ours.
+/// Why the directory cannot be locked.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum LockError {
-    /// Another process has it.
+    /// Another process holds the lock. `holder` is the first line of the lock file.
     #[error("{} is in use by {holder}: stop that server first, or give this one another data directory", path.display())]
-    Held {
-        /// The directory.
-        path: PathBuf,
-        /// The holder's description of itself.
-        holder: String,
-    },
-    /// A process on another host has it, or had it when it crashed.
+    Held { path: PathBuf, holder: String },
+    /// A process on another host holds the lock, or held it when it crashed.
     #[error(
         "{} is in use by {holder} on {host}, and its file system has no locks that would tell whether that server still runs: \
          stop it, or if it has crashed, remove the lock with `rm '{}'`",
         path.display(),
         path.join(LOCK_NAME).to_string_lossy().replace('\'', r"'\''")
     )]
-    HeldElsewhere {
-        /// The directory.
-        path: PathBuf,
-        /// The holder's description of itself.
-        holder: String,
-        /// The name of its host.
-        host: String,
-    },
-    /// Apache or another program has it.
+    HeldElsewhere { path: PathBuf, holder: String, host: String },
+    /// Apache or another program uses the directory without the lock.
     #[error(transparent)]
     Occupied(#[from] Occupant),
     /// A file operation failed.
     #[error("cannot lock {}: {source}{}", path.display(), if source.kind() == io::ErrorKind::PermissionDenied { CHOWN } else { "" })]
-    Io {
-        /// The lock file.
-        path: PathBuf,
-        /// The underlying I/O error.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }
 
 impl DirectoryLock {
-    /// Takes the lock of `directory` and writes there who has it. An [`Occupant`] gets 10 s to exit.
-    ///
-    /// # Errors
-    /// [`LockError`].
+    /// Takes the lock of `directory` and records this process in the lock file. An [`Occupant`] gets 10 s to
+    /// exit.
     pub fn take(directory: &Path) -> Result<Self, LockError> {
         await_vacancy([directory])?;
         // While the file exists it alone decides: systemd-tmpfiles and others lock directories for a moment.
@@ -93,16 +76,17 @@ impl DirectoryLock {
         Self::take_again(directory)
     }
 
-    /// The same for the server that holds the directory, after its lock file was deleted.
+    /// Creates and locks the lock file. The server that holds the directory calls this again after the file
+    /// was deleted.
     pub(crate) fn take_again(directory: &Path) -> Result<Self, LockError> {
         let path = directory.join(LOCK_NAME);
         let io_error = |source| LockError::Io { path: path.clone(), source };
         loop {
             // Do not truncate before locking: a second server reads the holder's description from this file.
             let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
-            let (mut file, is_foreign) = match opened {
+            let (mut file, is_read_only) = match opened {
                 Ok(file) => (file, false),
-                // Left by another user, root for example. A lock needs no more than to read it.
+                // Left by another user, root for example. Read access is enough for `flock`.
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                     (File::open(&path).map_err(|_| io_error(error))?, true)
                 }
@@ -120,10 +104,10 @@ impl DirectoryLock {
                 Err(TryLockError::Error(source)) => return Err(io_error(source)),
             };
             if !is_at(&file, &path) {
-                continue; // somebody has put another file there since it was opened
+                continue; // Another process has replaced the file since it was opened.
             }
             refuse_unlocked_holder(directory, has_flock)?;
-            if is_foreign {
+            if is_read_only {
                 // Replace the lock file while the old one is locked, so that no other server can take the lock in between.
                 fs::remove_file(&path).map_err(io_error)?;
                 let created = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
@@ -164,7 +148,7 @@ pub fn refuse_other_host(directory: &Path) -> Result<(), LockError> {
 fn refuse_unlocked_holder(directory: &Path, has_flock: bool) -> Result<(), LockError> {
     refuse_other_host(directory)?;
     let recorded = Holder::read(directory)
-        .filter(|holder| !(has_flock && holder.has_flock()) && holder.lives(directory));
+        .filter(|holder| !(has_flock && holder.has_flock()) && holder.is_alive(directory));
     // Of two servers that start at the same moment, neither is recorded yet. Both have opened the file.
     let path = directory.join(LOCK_NAME);
     let rival =
@@ -186,13 +170,9 @@ impl Drop for DirectoryLock {
     }
 }
 
-fn identity(file: &fs::Metadata) -> (u64, u64) {
-    (file.dev(), file.ino())
-}
-
-/// Is `file` the one that `path` names?
+/// Whether `path` still names the open `file`.
 pub(crate) fn is_at(file: &File, path: &Path) -> bool {
-    matches!((file.metadata(), fs::metadata(path)), (Ok(one), Ok(other)) if identity(&one) == identity(&other))
+    file.metadata().is_ok_and(|open| identity(path) == Some((open.dev(), open.ino())))
 }
 
 /// Locks a new log for its writer, unless the file system has no locks.
@@ -222,13 +202,14 @@ fn has_writer_lock(log: &File) -> Option<bool> {
     Some(is_flocked || map::is_far_byte_locked(log))
 }
 
-/// Waits until the writes that an earlier server has started in this directory of logs are over. Call it with the directory
-/// locked, before the logs are read; what cannot be opened is left to the reader to name.
+/// Waits until the writes that an earlier server has started in this directory of logs are over. Call it with
+/// the directory locked, before the logs are read. A log that cannot be opened is skipped, because recovery
+/// reports it.
 ///
-/// The worked failure: 1. A server is killed while its disk hangs with record 8, written through io_uring. The process ends at
-/// once. 2. The next one reads up to 7, and acknowledges another 8 in a new file. 3. The old 8 arrives. 4. The start after that takes
-/// it, and passes over the new one. So a segment is locked by its writer, and the kernel keeps that lock for as long as a write is
-/// in flight.
+/// The worked failure: 1. A server is killed while its disk hangs with record 8, written through io_uring.
+/// The process ends at once. 2. The next server reads up to 7, and acknowledges another 8 in a new file. 3.
+/// The old 8 arrives. 4. The following start applies the old 8, and skips the new one. So a segment is locked
+/// by its writer, and the kernel keeps that lock for as long as a write is in flight.
 pub fn await_last_writes(logs: &Path) {
     // A file may get its name while the last write to the one before is in flight.
     for log in crate::data_dirs::logs_in(logs).unwrap_or_default().iter().rev().take(2) {

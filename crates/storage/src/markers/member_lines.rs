@@ -1,9 +1,12 @@
 //! `memberLines`: the `server` lines that this member last used to count quorums.
 //!
-//! With this file a server detects whether an operator has changed its lines, and it has the committed members where the
-//! configuration files are older or cannot be written. Every configuration up to the one in the `version` line is replaced by these
-//! lines. Comment lines hold a pending configuration that the log does not have. The file lies beside the epoch files; Apache's
-//! server ignores it. None of the files here stores TLS ports.
+//! With this file, a server detects that an operator has changed its `server` lines. The file also keeps the
+//! committed membership if the configuration files are older or cannot be written. It supersedes every
+//! configuration up to the one in its `version` line. Its comment lines hold a pending configuration that the
+//! log does not have.
+//!
+//! This module also handles `startLines` and `restoredLines`. All three files lie beside the epoch files,
+//! where Apache's server ignores them. None of them stores TLS ports.
 
 use super::{small_file, watched};
 use std::{fs, io, path::Path};
@@ -12,15 +15,19 @@ use zkfast_wire::Ensemble;
 /// The name of the file.
 pub const NAME: &str = "memberLines";
 
-/// Reads it; `None` if there is none, or what is there cannot be read.
+/// Reads `memberLines`. `None` if the file is missing or invalid.
 pub fn read(directory: &Path) -> Option<Ensemble> {
-    Ensemble::parse(&fs::read_to_string(directory.join(NAME)).ok()?).ok()
+    read_lines(directory, NAME)
 }
 
-/// Writes it; durable on return.
+fn read_lines(directory: &Path, name: &str) -> Option<Ensemble> {
+    Ensemble::parse(&fs::read_to_string(directory.join(name)).ok()?).ok()
+}
+
+/// Writes `memberLines` without a pending configuration; durable on return.
 ///
 /// # Errors
-/// What the system says; the old file, or none, is there then.
+/// After an error, the old file is still in place, if there was one.
 pub fn write(directory: &Path, lines: &Ensemble) -> io::Result<()> {
     update(directory, lines, None)
 }
@@ -30,10 +37,7 @@ pub fn read_announced(directory: &Path) -> Option<Ensemble> {
     Ensemble::from_comment(&fs::read_to_string(directory.join(NAME)).ok()?)
 }
 
-/// Writes both, unless the file has them already; durable on return.
-///
-/// # Errors
-/// As [`write()`].
+/// Writes `lines` and the pending configuration, unless the file already has them; durable on return.
 pub fn update(directory: &Path, lines: &Ensemble, announced: Option<&Ensemble>) -> io::Result<()> {
     let lines = lines.without_secure_ports();
     let text = announced
@@ -49,18 +53,17 @@ fn replace(directory: &Path, name: &str, text: &str) -> io::Result<()> {
     watched::change(directory, name, Some(text), write)
 }
 
-/// Beside it, while the server runs with `reconfigEnabled`: the lines of its files at a start, the last without a version if any.
+/// This file exists while the server runs with `reconfigEnabled`. It holds the `server` lines that the
+/// configuration files had at a start: at the last start with unversioned lines, if there was one.
 pub(crate) const START_NAME: &str = "startLines";
 
 /// Reads `startLines`, which distinguishes a restored old configuration file from one that an operator has just written.
 pub fn read_start(directory: &Path) -> Option<Ensemble> {
-    Ensemble::parse(&fs::read_to_string(directory.join(START_NAME)).ok()?).ok()
+    read_lines(directory, START_NAME)
 }
 
-/// Records the lines of this start, once `memberLines` has what came of them.
-///
-/// # Errors
-/// As [`write()`].
+/// Records the configuration files' lines in `startLines`. Call it once `memberLines` has the resulting
+/// membership.
 pub fn note_start(directory: &Path, lines: &Ensemble) -> io::Result<()> {
     let lines = lines.without_secure_ports();
     if read_start(directory).is_some_and(|noted| lines.version != 0 || noted.to_string() == lines.to_string())
@@ -70,31 +73,29 @@ pub fn note_start(directory: &Path, lines: &Ensemble) -> io::Result<()> {
     replace(directory, START_NAME, &format!("{lines}\n"))
 }
 
-/// The server runs without `reconfigEnabled` now.
-///
-/// # Errors
-/// What the system says.
+/// Removes `startLines`, because the server now runs without `reconfigEnabled`.
 pub fn forget_start(directory: &Path) -> io::Result<()> {
     let path = directory.join(START_NAME);
     let remove = || if path.exists() { fs::remove_file(path) } else { Ok(()) };
     watched::change(directory, START_NAME, None, remove)
 }
 
-/// Beside it, from a restore until the first start as a member: the members that a reconfig in the backup has made.
+/// This file exists from a restore until the first start as a member. It holds the reconfigured membership in
+/// the backup.
 const RESTORED_NAME: &str = "restoredLines";
 
-/// The members in that file.
+/// Reads `restoredLines`.
 pub fn read_restored(directory: &Path) -> Option<Ensemble> {
-    Ensemble::parse(&fs::read_to_string(directory.join(RESTORED_NAME)).ok()?).ok()
+    read_lines(directory, RESTORED_NAME)
 }
 
-/// Writes that file; durable on return.
+/// Writes `restoredLines`; durable on return.
 pub(crate) fn write_restored(directory: &Path, lines: &Ensemble) -> io::Result<()> {
     let lines = lines.without_secure_ports();
     small_file::replace(directory, RESTORED_NAME, &format!("{lines}\n")).map_err(|error| error.source)
 }
 
-/// Removes that file.
+/// Removes `restoredLines`.
 pub fn forget_restored(directory: &Path) -> io::Result<()> {
     fs::remove_file(directory.join(RESTORED_NAME))
 }

@@ -1,11 +1,11 @@
 //! `zkfast.member`: this server has joined a leader of an ensemble.
 //!
 //! The file lies beside `myid`, so it outlasts the loss of `version-2`. A member that finds it without data
-//! knows that the ensemble is not new. The file holds the path of `version-2`, which tells the member's own
-//! directory from a copy. It is no data: a server works without it, and Apache ignores it.
+//! knows that the ensemble is not new. The file holds the path of `version-2`, which distinguishes the
+//! member's own directory from a copy. A server works without the file, and Apache ignores it.
 
 use super::{epochs::EpochFile, small_file};
-use crate::data_dirs::sync_names;
+use crate::data_dirs::remove_durably;
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -22,7 +22,8 @@ fn read(snapshots: &Path) -> io::Result<String> {
     fs::read_to_string(data_dir(snapshots).join(NAME))
 }
 
-fn text(snapshots: &Path) -> io::Result<String> {
+/// The content that the file should have in this directory.
+fn expected_text(snapshots: &Path) -> io::Result<String> {
     Ok(format!("{}\n", fs::canonicalize(snapshots)?.display()))
 }
 
@@ -34,7 +35,7 @@ pub fn exists(snapshots: &Path) -> bool {
 /// Writes the file durably, unless it is up to date. A failure is only logged.
 pub fn write(snapshots: &Path) {
     let directory = data_dir(snapshots);
-    let written = text(snapshots).and_then(|text| match read(snapshots) {
+    let written = expected_text(snapshots).and_then(|text| match read(snapshots) {
         Ok(stored) if stored == text => Ok(()),
         _ => small_file::replace(&directory, NAME, &text).map_err(|error| error.source),
     });
@@ -49,17 +50,13 @@ pub fn write(snapshots: &Path) {
 
 /// Removes the file, if it exists; durable on return.
 pub fn remove(snapshots: &Path) -> io::Result<()> {
-    let directory = data_dir(snapshots);
-    match fs::remove_file(directory.join(NAME)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| sync_names(&directory)),
-    }
+    remove_durably(&data_dir(snapshots), NAME)
 }
 
-/// Whether a member's files are where that member has used them, and are no copy.
+/// Whether this directory is the one that the member has used, and not a copy.
 pub fn is_original(snapshots: &Path) -> bool {
     if let Ok(stored) = read(snapshots) {
-        return text(snapshots).is_ok_and(|text| text == stored);
+        return expected_text(snapshots).is_ok_and(|text| text == stored);
     }
     // Without the file, a copy shows in two ways: it has only `version-2`, or its files have kept times from
     // before their creation, as with `cp -a` and `tar`.

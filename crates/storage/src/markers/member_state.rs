@@ -31,7 +31,7 @@ pub fn read(directory: &Path) -> Option<String> {
     }
 }
 
-/// Makes this line the whole file, or removes the file; durable on return.
+/// Replaces the file's content by `line`, or removes the file if that is `None`; durable on return.
 pub fn write(directory: &Path, line: Option<&str>) -> io::Result<()> {
     match (read(directory), line) {
         (None, None) => Ok(()),
@@ -43,7 +43,8 @@ pub fn write(directory: &Path, line: Option<&str>) -> io::Result<()> {
     }
 }
 
-/// Fails with `NotFound` if there is no file.
+/// Appends the line with which the operator accepts a loss of data. Fails with `NotFound` if there is no
+/// file.
 pub fn accept_loss(directory: &Path) -> io::Result<()> {
     let mut file = File::options().append(true).open(directory.join(NAME))?;
     file.write_all(ACCEPTED.as_bytes()).and_then(|()| file.sync_all())
@@ -53,12 +54,12 @@ pub(crate) fn is_loss_accepted(directory: &Path) -> bool {
     read(directory).is_some_and(|text| text.ends_with(ACCEPTED))
 }
 
-/// When `accept-loss` added its line, in milliseconds of the calendar.
+/// When `accept-loss` added its line, in milliseconds since 1970.
 pub fn consent_ms(directory: &Path) -> Option<i64> {
     is_loss_accepted(directory).then(|| modified_ms(&directory.join(NAME)).unwrap_or(0))
 }
 
-/// When the member last recorded a commit.
+/// When the member last wrote `committedZxid`, in milliseconds since 1970.
 pub fn idle_since_ms(directory: &Path) -> Option<i64> {
     modified_ms(&directory.join(proven::NAME))
 }
@@ -69,20 +70,16 @@ fn modified_ms(path: &Path) -> Option<i64> {
         .map(|file| file.mtime().saturating_mul(1000).saturating_add(file.mtime_nsec() / 1_000_000))
 }
 
-/// The newest transaction of which damaged files still show a trace.
+/// The highest zxid that is still visible in damaged files: in a snapshot's name, or in an intact log record.
 pub fn last_trace(dirs: &DataDirs) -> Zxid {
     let snapshots = dirs.snapshots().unwrap_or_default().into_iter().map(|file| file.zxid);
     // A snapshot that is named after the start of an epoch does not show its last transaction.
     let mut last = snapshots.filter(|zxid| zxid.counter() != 0).max().unwrap_or_default();
-    // The newest log may have no record yet.
-    for (bytes, _) in dirs
-        .logs()
-        .iter()
-        .flatten()
-        .rev()
-        .take(2)
-        .filter_map(|log| FileMap::with_gaps(&File::open(&log.path).ok()?, 0).ok())
-    {
+    // The newest log may have no record yet, so the one before it is searched too.
+    for log in dirs.logs().iter().flatten().rev().take(2) {
+        let Ok((bytes, _)) = File::open(&log.path).and_then(|file| FileMap::with_gaps(&file, 0)) else {
+            continue;
+        };
         let mut from = 0;
         while let Some((at, end)) = tail::good_record_from(&bytes, from, Zxid::ZERO) {
             (last, from) = (records::read(&bytes, at).map_or(last, |record| last.max(record.zxid)), end);

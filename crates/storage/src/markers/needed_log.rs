@@ -56,20 +56,22 @@ pub fn write_directory(dirs: &DataDirs) -> io::Result<()> {
     if dirs.is_one() {
         return if is_missing(&file) { Ok(()) } else { fs::remove_file(file) };
     }
-    let (logs, owner) = (std::path::absolute(&dirs.logs)?, fs::canonicalize(&dirs.snapshots)?);
-    let text = format!("{}\n{}", logs.display(), owner.display());
+    let (logs, original) = (std::path::absolute(&dirs.logs)?, fs::canonicalize(&dirs.snapshots)?);
+    let text = format!("{}\n{}", logs.display(), original.display());
     if fs::read_to_string(file).is_ok_and(|stored| stored == text) {
         return Ok(());
     }
     small_file::replace(&dirs.snapshots, DIRECTORY_NAME, &text).map_err(|error| error.source)
 }
 
-/// The directories of the last start, if `dirs` name none for logs and are not known to be a copy. Also
-/// returns whether they are known to be the original, which 0.4.0 did not record.
+/// The directories of the last start. `None` if `dirs` have a separate log directory, or are known to be a
+/// copy. Also returns whether they are known to be the original, which 0.4.0 did not record.
 fn read_directory(dirs: &DataDirs) -> Option<(DataDirs, bool)> {
     let text = fs::read_to_string(dirs.snapshots.join(DIRECTORY_NAME)).ok().filter(|_| dirs.is_one())?;
     let (logs, is_original) = match text.split_once('\n') {
-        Some((logs, owner)) if fs::canonicalize(&dirs.snapshots).ok()? == Path::new(owner) => (logs, true),
+        Some((logs, original)) if fs::canonicalize(&dirs.snapshots).ok()? == Path::new(original) => {
+            (logs, true)
+        }
         Some(_) => return None,
         None => (text.as_str(), false),
     };
@@ -104,7 +106,7 @@ pub fn find_lost(dirs: &DataDirs) -> Option<PathBuf> {
     (!is_present && !is_cut_by_repair(dirs, needed)).then(|| dirs.logs.join(log_name(needed)))
 }
 
-/// The marker names a log only once its first record is durable, so a log of zeros has lost that record.
+/// `neededLog` names a log only once its first record is durable, so a log of zeros has lost that record.
 fn is_empty(log: &NamedFile) -> bool {
     log.path.metadata().is_ok_and(|file| file.len() <= LOG_HEADER.len() as u64)
         || are_unused(std::slice::from_ref(log)).unwrap_or(false)

@@ -1,4 +1,5 @@
-//! `zkfast.origin`: this `version-2` directory was empty when zkfast began to use it, so that everything in it is its own.
+//! `zkfast.origin`: this `version-2` directory was empty when zkfast began to use it, so zkfast has written
+//! every file in it.
 //!
 //! zkfast may purge a directory that it created without being configured to. It may not do so in a directory that Apache created: its
 //! operators have their own backup and cleanup procedures, and expect every file to stay in place.
@@ -17,12 +18,13 @@ use std::{
 /// Name of the file.
 pub(crate) const NAME: &str = "zkfast.origin";
 
-const WORDS: &str = "zkfast made this directory, and removes old snapshots and logs from it unless zoo.cfg sets autopurge.*\n";
+const TEXT: &str = "zkfast made this directory, and removes old snapshots and logs from it unless zoo.cfg sets autopurge.*\n";
 
-/// Leaves the file in each directory that is empty but for its lock. Call it before anything else is written there.
+/// Creates the file in each directory that holds nothing but its lock file. Call it before anything else is
+/// written there.
 ///
 /// # Errors
-/// What the system says; then it is taken for somebody else's directory.
+/// After an error, the directory counts as one that zkfast did not create.
 pub fn note(dirs: &DataDirs) -> io::Result<()> {
     for directory in [&dirs.snapshots, &dirs.logs] {
         if is_unused(directory)? {
@@ -45,18 +47,15 @@ pub fn purges_by_default(
     Ok(!keys.is_set && (is_created_here(dirs)? || is_unused(&dirs.snapshots)? && is_unused(&dirs.logs)?))
 }
 
-/// Leaves the file in one directory, durably.
+/// Creates the file in one directory, durably.
 pub(crate) fn write(directory: &Path) -> io::Result<()> {
     let mut file = create_anew(&directory.join(NAME))?;
-    file.write_all(WORDS.as_bytes())?;
+    file.write_all(TEXT.as_bytes())?;
     file.sync_all()?;
     sync_names(directory)
 }
 
 /// Whether zkfast made both directories, and nobody else has written a log there since.
-///
-/// # Errors
-/// What the system says.
 pub fn is_created_here(dirs: &DataDirs) -> io::Result<bool> {
     if ![&dirs.snapshots, &dirs.logs].iter().all(|directory| directory.join(NAME).exists()) {
         return Ok(false);

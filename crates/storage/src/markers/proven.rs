@@ -1,26 +1,27 @@
 //! `committedZxid`: the last transaction in a member's history that is known to be committed.
 //!
-//! It lies beside the epoch files in `dataDir/version-2`, in hexadecimal; Apache's server ignores it. An outdated value is
-//! still a valid lower bound, so it is stored only occasionally, and a missing value counts as none. Its
-//! purpose is described in `zkfast_zab::RecoveredHistory::proven`.
+//! It lies beside the epoch files in `dataDir/version-2`, in hexadecimal; Apache's server ignores it. An
+//! outdated value is still a valid lower bound, so it is stored only occasionally, and a missing value counts
+//! as none. With it, a member detects files that have lost committed transactions, and a leader whose history
+//! lacks them (`zkfast_zab::RecoveredHistory::proven`).
 
 use super::zxid_file;
 use std::{io, path::Path};
 use zkfast_wire::Zxid;
 
-/// The value that a standalone server writes when it starts: all that its directory will hold is committed. The next start as a
-/// member of an ensemble puts the last transaction in its place.
+/// A standalone server writes this value at startup, because every transaction that it logs is committed. The
+/// next start as an ensemble member replaces it by the last zxid.
 pub const ALL: Zxid = Zxid(i64::MAX);
 
 /// The name of the file.
 pub const NAME: &str = "committedZxid";
 
-/// Reads the number; 0 if there is none, or what is there is no number.
+/// Reads the zxid. Returns 0 if the file is missing or damaged.
 pub fn read(directory: &Path) -> Zxid {
     zxid_file::read(directory, NAME)
 }
 
-/// Whether the file is there, but its number is lost. The log may then be short without any other sign.
+/// Whether the file exists but is damaged. A shortened log could then go unnoticed.
 pub fn is_damaged(directory: &Path) -> bool {
     zxid_file::try_read(directory, NAME).is_err_and(|error| error.kind() != io::ErrorKind::PermissionDenied)
 }
@@ -34,7 +35,7 @@ pub fn is_beyond(committed: Zxid, last: Zxid) -> bool {
 /// Writes the number; durable on return.
 ///
 /// # Errors
-/// What the system says; the old number, or none, is there then.
+/// After an error, the file holds the old zxid or is missing.
 pub fn write(directory: &Path, zxid: Zxid) -> io::Result<()> {
     zxid_file::write(directory, NAME, zxid)
 }

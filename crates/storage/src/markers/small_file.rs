@@ -16,7 +16,7 @@ pub(crate) struct ReplaceError {
     pub(crate) source: io::Error,
 }
 
-/// The least that a disk writes as a whole or not at all.
+/// A disk writes one sector atomically.
 const SECTOR_BYTES: usize = 512;
 
 /// Like [`replace`], but a text of the same length is overwritten in place. That takes one flush instead of

@@ -12,7 +12,7 @@ pub(super) fn read(directory: &Path, name: &str) -> Zxid {
     })
 }
 
-/// Returns 0 if the file is missing. No crash damages it.
+/// Returns 0 if the file is missing. Fails if it is unreadable or damaged, which a crash never causes.
 pub(super) fn try_read(directory: &Path, name: &str) -> io::Result<Zxid> {
     let text = match fs::read_to_string(directory.join(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Zxid::ZERO),

@@ -9,7 +9,7 @@
 
 use crate::{
     DataDirs,
-    data_dirs::{copy_file, create_like, link_or_copy, naming, sync_names},
+    data_dirs::{add_path, copy_file, create_like, link_or_copy, sync_names},
     device::map::FileMap,
     log::{
         log_cursor::{LogCursor, are_unused},
@@ -34,17 +34,15 @@ pub fn folder(last: Zxid) -> String {
     format!("{PREFIX}{:x}", last.0)
 }
 
-/// Copies all that lies above `kept` of a history that ends with `last`, durably. No log may be open.
-///
-/// # Errors
-/// What the system says.
+/// Durably copies the snapshots and records after `kept`, from a history that ends with `last`. No log may be
+/// open.
 pub fn save(dirs: &DataDirs, kept: Zxid, last: Zxid) -> io::Result<()> {
     let logs = dirs.logs()?;
     for file in dirs.snapshots()?.iter().chain(&logs).filter(|file| file.zxid > kept) {
-        place(&file.path, last, |target| link_or_copy(&file.path, target))?;
+        create_in_folder(&file.path, last, |target| link_or_copy(&file.path, target))?;
     }
     let Some(log) = logs.iter().rfind(|log| log.zxid <= kept) else { return Ok(()) };
-    let mut cursor = LogCursor::open(log, None).map_err(naming(&log.path))?;
+    let mut cursor = LogCursor::open(log, None).map_err(add_path(&log.path))?;
     // A damaged header must not prevent the copy.
     cursor.seek(LOG_HEADER.len());
     cursor.skip_towards(kept);
@@ -56,9 +54,9 @@ pub fn save(dirs: &DataDirs, kept: Zxid, last: Zxid) -> io::Result<()> {
             first.get_or_insert(zxid);
         }
     }
-    cursor.read_error.take().map_or(Ok(()), Err).map_err(naming(&log.path))?;
+    cursor.read_error.take().map_or(Ok(()), Err).map_err(add_path(&log.path))?;
     let Some(first) = first else { return Ok(()) };
-    place(&dirs.logs.join(log_name(first)), last, |target| {
+    create_in_folder(&dirs.logs.join(log_name(first)), last, |target| {
         let mut source = fs::File::open(&log.path)?;
         let mut file = create_like(&source.metadata()?, target)?;
         file.write_all(&LOG_HEADER)?;
@@ -94,14 +92,15 @@ pub(crate) fn is_unsynced_tail(dirs: &DataDirs, path: &Path, offset: usize) -> b
 
 /// Copies a whole log that is about to be cut after `last`, durably.
 pub(crate) fn save_log(path: &Path, last: Zxid) -> io::Result<()> {
-    place(path, last, |target| copy_file(path, target))
+    create_in_folder(path, last, |target| copy_file(path, target))
 }
 
-/// Calls `make` to create a file with the same name in the folder beside `path`.
-fn place(path: &Path, last: Zxid, make: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+/// Calls `create` with the path that a copy of `path` has in the `cut-ZXID` folder beside it, and syncs the
+/// names.
+fn create_in_folder(path: &Path, last: Zxid, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     let folder = path.with_file_name(folder(last));
     private::create_dir_all(&folder)?;
-    make(&folder.join(path.file_name().unwrap_or_default()))?;
+    create(&folder.join(path.file_name().unwrap_or_default()))?;
     sync_names(&folder)?;
     sync_names(&path.with_file_name(""))
 }

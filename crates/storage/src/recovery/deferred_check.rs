@@ -1,6 +1,6 @@
-//! Checks in the background what a start has skipped because its tree does not depend on it.
+//! Verifies in the background the data that startup has skipped because the tree does not depend on it.
 //!
-//! Those are the records before the snapshot in a finished log, and the older snapshot at which a member's
+//! That data is the records before the snapshot in a finished log, and the older snapshot at which a member's
 //! history begins. Damage there loses nothing, but it is an early sign of a failing disk.
 
 use crate::{
@@ -47,10 +47,10 @@ impl DeferredCheck {
     /// Returns the damaged files, and logs a warning for each. Calls `pause` between reads, and ends if that
     /// returns false.
     pub fn run(self, mut pause: impl FnMut(Duration) -> bool) -> Vec<PathBuf> {
-        let (mut is_wanted, mut damaged) = (true, Vec::new());
+        let (mut is_running, mut damaged) = (true, Vec::new());
         let mut pace = |bytes: usize| {
-            is_wanted &= pause(Duration::from_nanos(bytes as u64 * 1_000_000_000 / BYTES_PER_SECOND));
-            is_wanted
+            is_running &= pause(Duration::from_nanos(bytes as u64 * 1_000_000_000 / BYTES_PER_SECOND));
+            is_running
         };
         if let Some((log, end)) = &self.log
             && let Some(offset) = find_damage(log, *end, self.covered, &mut pace)
@@ -61,7 +61,7 @@ impl DeferredCheck {
         // A purge may remove the file meanwhile.
         if let Some(NamedFile { path, .. }) = &self.snapshot
             && !is_whole_paced(path, &mut |bytes| pace(bytes) && path.exists())
-            && is_wanted
+            && is_running
             && path.exists()
         {
             warn_of_older_snapshot(path);
@@ -81,15 +81,15 @@ fn find_damage(
     let is_uncut = || log.path.metadata().is_ok_and(|file| file.len() > end as u64);
     // With readahead, a flush of the log would wait for megabytes.
     let mut cursor = LogCursor::of(File::open(&log.path).ok()?, log, Some(covered), Advice::Random).ok()?;
-    let mut paced = 0;
+    let mut paced_offset = 0;
     while cursor.offset() < end {
         let offset = cursor.offset();
         if cursor.advance().is_err() || cursor.skipped.is_some() {
             return is_uncut().then_some(offset);
         }
-        if offset >= paced + READ_BYTES {
-            (pace(offset - paced) && is_uncut()).then_some(())?;
-            paced = offset;
+        if offset >= paced_offset + READ_BYTES {
+            (pace(offset - paced_offset) && is_uncut()).then_some(())?;
+            paced_offset = offset;
         }
     }
     None

@@ -9,7 +9,7 @@ use crate::{
     data_dirs::DataDirs,
     log::history::{self, Run},
     read_ahead::{Feed, ReadAhead},
-    recovery::{RecoveryError, reading},
+    recovery::{RecoveryError, read_error_at},
 };
 use std::{io, path::PathBuf, thread::Scope};
 use zkfast_tree::{ApplyError, ReplayBatch, Tree, TreeConfig};
@@ -18,11 +18,13 @@ use zkfast_wire::Zxid;
 /// A batch ends after the record that makes it this long: about half a millisecond of work.
 const BATCH_BYTES: usize = 192 << 10;
 
-/// What the logs hold. See the fields of [`Recovered`](crate::recovery::Recovered).
+/// The result of reading the logs.
 pub(crate) struct LogsRead {
     pub(crate) replayed: Replayed,
     pub(crate) damage: SurvivedDamage,
+    /// The logs hold every transaction after this zxid.
     pub(crate) floor: Zxid,
+    /// The zxids after `floor`.
     pub(crate) history: Vec<Run>,
 }
 
@@ -32,27 +34,28 @@ struct LogBatch {
     records: ReplayBatch,
     path: PathBuf,
     /// The zxid and the offset of each record.
-    places: Vec<(Zxid, u64)>,
+    positions: Vec<(Zxid, u64)>,
 }
 
 impl LogBatch {
     fn failure(&self, (index, source): (usize, ApplyError)) -> RecoveryError {
-        let (zxid, offset) = self.places[index];
+        let (zxid, offset) = self.positions[index];
         RecoveryError::Transaction { path: self.path.clone(), offset, zxid, source }
     }
 
-    /// Fails if an earlier record could not be applied, which is the error that recovery reports.
+    /// Passes the batch to the tree's thread. Fails if that thread has stopped at a record that it could not
+    /// apply. Recovery then reports that record's error instead of this one.
     fn send(&mut self, feed: Feed<'_, Self>) -> Result<(), RecoveryError> {
         let is_wanted = feed(self, self.records.bytes().max(BATCH_BYTES));
         self.records.clear(2 * BATCH_BYTES);
-        self.places.clear();
-        if is_wanted { Ok(()) } else { Err(reading(&self.path)(io::ErrorKind::Interrupted.into())) }
+        self.positions.clear();
+        if is_wanted { Ok(()) } else { Err(read_error_at(&self.path)(io::ErrorKind::Interrupted.into())) }
     }
 }
 
 /// Begins to read the transactions after `after`, and up to `history_bytes_max` of the history before them.
-/// The returned function applies those transactions. If the tree outgrows its room, that function frees it
-/// and reads on.
+/// The returned function applies those transactions. If the tree exceeds a tool's memory limit, that function
+/// frees the tree and only verifies the remaining records.
 pub(crate) fn start<'scope>(
     scope: &'scope Scope<'scope, '_>,
     dirs: &'scope DataDirs,
@@ -62,27 +65,29 @@ pub(crate) fn start<'scope>(
     rules: ReadRules,
 ) -> impl FnOnce(&mut Option<Tree>) -> Result<LogsRead, RecoveryError> {
     let read = move |feed: Feed<'_, LogBatch>| {
-        let before = if rules.is_shared() { history::before } else { history::before_start };
+        let before = if rules.is_shared() { history::before } else { history::before_at_startup };
         let earlier = if history_bytes_max > 0 { before(dirs, after, history_bytes_max) } else { Ok(None) };
-        let (mut floor, mut history) = earlier.map_err(reading(&dirs.logs))?.unwrap_or((after, Vec::new()));
-        // A tool reports all damage. Records that learners may need are cached by now, and need their index.
+        let (mut floor, mut history) =
+            earlier.map_err(read_error_at(&dirs.logs))?.unwrap_or((after, Vec::new()));
+        // A tool reads the records before the snapshot too, to report all damage. So does a server whose
+        // learners may need them: they are in the page cache by now, and must be indexed.
         let covered = if rules.is_shared() || floor < after { Covered::Read } else { Covered::Skip };
         let mut batch = LogBatch::default();
-        let outcome = replay::replay::<RecoveryError>(dirs, after, covered, rules, |place| {
-            if place.is_after_hole {
+        let outcome = replay::replay::<RecoveryError>(dirs, after, covered, rules, |record| {
+            if record.is_after_hole {
                 // Transactions may be missing before this one, so the earlier history must not be sent to other servers.
                 history.clear();
-                floor = place.zxid;
+                floor = record.zxid;
             } else {
-                history::add_to_runs(&mut history, place.zxid);
+                history::add_to_runs(&mut history, record.zxid);
             }
-            if batch.records.bytes() >= BATCH_BYTES || batch.path.as_os_str() != place.path.as_os_str() {
+            if batch.records.bytes() >= BATCH_BYTES || batch.path.as_os_str() != record.path.as_os_str() {
                 batch.send(feed)?;
-                place.path.clone_into(&mut batch.path);
+                record.path.clone_into(&mut batch.path);
             }
-            batch.places.push((place.zxid, place.offset));
-            let pushed = batch.records.push(config, place.transaction);
-            pushed.map_err(|error| batch.failure((batch.places.len() - 1, error.into())))
+            batch.positions.push((record.zxid, record.offset));
+            let pushed = batch.records.push(config, record.transaction);
+            pushed.map_err(|error| batch.failure((batch.positions.len() - 1, error.into())))
         });
         batch.send(feed)?;
         let (replayed, damage) = outcome?;

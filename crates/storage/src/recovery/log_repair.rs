@@ -6,14 +6,14 @@
 
 use crate::{
     data_dirs::{
-        NamedFile, create_aside, create_like, give_to_owner_of, link_or_copy, logs_in, naming, sync_names,
+        NamedFile, add_path, create_aside, create_like, give_to_owner_of, link_or_copy, logs_in, sync_names,
     },
     device::map::FileMap,
     log::{
-        log_cursor::{PREFIX_BYTES, previous_log},
+        log_cursor::previous_log,
         log_scan::{OnRead, alone},
         records,
-        segment::{LOG_HEADER, checksum, push_record},
+        segment::{LOG_HEADER, PREFIX_BYTES, checksum, push_record},
         tail::{self, Verdict},
     },
 };
@@ -34,7 +34,7 @@ pub enum LossPolicy {
     Skip,
 }
 
-/// A stretch of the damaged file.
+/// A contiguous part of the damaged file.
 enum Stretch {
     /// Whole records.
     Good {
@@ -55,11 +55,11 @@ enum Stretch {
 pub struct LostStretch {
     /// The position of the first byte in the log.
     pub offset: usize,
-    /// The transaction before.
+    /// The last transaction before the lost ones.
     pub after: Zxid,
-    /// The last one that is lost, if the records that follow tell.
+    /// The last lost transaction, if the following records show it.
     pub through: Option<Zxid>,
-    /// The time of the transaction before.
+    /// The time of the transaction `after`.
     time_ms: i64,
 }
 
@@ -68,7 +68,7 @@ pub struct LogSurvey {
     path: PathBuf,
     bytes: FileMap,
     stretches: Vec<Stretch>,
-    /// The logs beside it that continue it.
+    /// The later logs in the same directory.
     later: Vec<NamedFile>,
     has_bad_header: bool,
     /// The log ends with a torn write that was never acknowledged.
@@ -79,7 +79,7 @@ pub struct LogSurvey {
 pub struct RepairedLog {
     /// The folder with the original, and with the later logs that were cut off.
     pub originals: PathBuf,
-    /// Transactions that the new log has of the old one.
+    /// The number of transactions that the new log has kept.
     pub kept: u64,
     /// The last transaction in the new log.
     pub last: Option<Zxid>,
@@ -107,9 +107,9 @@ impl LogSurvey {
         let bytes = &*self.bytes;
         let (mut at, mut time_ms) = (LOG_HEADER.len().min(bytes.len()), 0);
         // A log written by zkfast records the last zxid of the previous log.
-        let end = self.later.first().map(|next| previous_log(&next.path).map_err(naming(&next.path)));
+        let end = self.later.first().map(|next| previous_log(&next.path).map_err(add_path(&next.path)));
         let end = end.transpose()?.flatten();
-        // Apache's does not, but within an epoch its name follows that zxid.
+        // A log written by Apache does not, but within an epoch its name follows that zxid.
         let before_next = self.later.first().map(|next| Zxid(next.zxid.0.saturating_sub(1)));
         loop {
             let ending = match records::read(bytes, at) {
@@ -146,7 +146,8 @@ impl LogSurvey {
                 self.is_torn = true;
                 return Ok(());
             }
-            // The data of a znode may look like a record, so the damaged record's own length goes first, if the very next zxid is there.
+            // The data of a znode may look like a record. So prefer the position that the damaged record's
+            // length gives, if the next zxid is found there.
             let is_successor =
                 |at| records::read(bytes, at).is_ok_and(|record| record.zxid.0 == last.0.wrapping_add(2));
             let next = claimed_end.filter(|end| is_successor(*end)).or(next);
@@ -160,12 +161,12 @@ impl LogSurvey {
         }
     }
 
-    /// Whether a server reads it as it is.
+    /// Whether a server can read the log without a repair.
     pub fn is_whole(&self) -> bool {
         !self.has_bad_header && !self.is_torn && self.mended() == 0 && self.lost().next().is_none()
     }
 
-    /// Whether it has a header or a record, as a log has.
+    /// Whether the file is a log at all: it is empty, or has a log's header or a good record.
     pub fn is_log(&self) -> bool {
         !self.has_bad_header || self.bytes.is_empty() || self.kept(LossPolicy::Skip).0 > 0
     }
@@ -198,22 +199,24 @@ impl LogSurvey {
         })
     }
 
-    /// The later logs that must go with a cut: all, unless the snapshot at `snapshot` makes this file unneeded.
+    /// The later logs that [`LossPolicy::Cut`] removes: all of them, unless the snapshot at `snapshot` covers
+    /// this file.
     pub fn cut_logs(&self, snapshot: Zxid) -> &[NamedFile] {
         let needs_this = self.later.first().is_some_and(|next| next.zxid.0 > snapshot.0.saturating_add(1));
         if needs_this && self.lost().next().is_some() { &self.later } else { &[] }
     }
 
-    /// Replaces the log, durably. `snapshot` is the zxid of the newest whole snapshot. Interrupted, it can be run again.
+    /// Replaces the log, durably. `snapshot` is the zxid of the newest whole snapshot. An interrupted repair
+    /// can be run again.
     pub fn repair(&self, policy: LossPolicy, snapshot: Zxid) -> io::Result<RepairedLog> {
         let directory = self.path.with_file_name("");
-        let model = fs::metadata(&self.path)?;
+        let original_metadata = fs::metadata(&self.path)?;
         let originals = create_aside(&directory, "before-repair")?;
-        give_to_owner_of(&model, &originals)?;
+        give_to_owner_of(&original_metadata, &originals)?;
         let aside = |path: &Path| originals.join(path.file_name().unwrap_or_default());
         let repaired = originals.join("repairing");
         let written = self.write(policy, &repaired).and_then(|has_records| {
-            give_to_owner_of(&model, &repaired)?;
+            give_to_owner_of(&original_metadata, &repaired)?;
             let original = aside(&self.path);
             link_or_copy(&self.path, &original)?;
             fs::File::open(original)?.sync_all()?;
@@ -222,7 +225,8 @@ impl LogSurvey {
         });
         let has_records = written.inspect_err(|_| drop(fs::remove_dir_all(&originals)))?;
         let later = if policy == LossPolicy::Cut { self.cut_logs(snapshot) } else { &[] };
-        // Newest first, and before the damage goes: an interruption leaves no hole that a server would overlook.
+        // Move the newest first, and before the damaged log is replaced. An interruption then leaves no gap
+        // that a server would overlook.
         for log in later.iter().rev() {
             fs::rename(&log.path, aside(&log.path))?;
         }
@@ -239,7 +243,7 @@ impl LogSurvey {
         Ok(RepairedLog { originals, kept, last, later_logs_moved: later.len() })
     }
 
-    /// Writes the new file; whether it has any record.
+    /// Writes the new file. Returns whether it has any record.
     fn write(&self, policy: LossPolicy, path: &Path) -> io::Result<bool> {
         let mut out = BufWriter::new(create_like(&fs::metadata(&self.path)?, path)?);
         out.write_all(if self.has_bad_header { &LOG_HEADER } else { &self.bytes[..LOG_HEADER.len()] })?;
@@ -252,14 +256,15 @@ impl LogSurvey {
             match stretch {
                 Stretch::Good { bytes, .. } => out.write_all(&self.bytes[bytes.clone()])?,
                 Stretch::Mended { transaction, .. } => put(&mut out, &self.bytes[transaction.clone()])?,
-                // Servers take a hole within a file for unused zxids, and one at its end for a lost file. So the last zxid is filled in.
+                // Servers take a gap within a file for unused zxids, but a gap at its end for a lost file. So
+                // the last lost zxid gets a transaction without effect.
                 Stretch::Lost(LostStretch { through: Some(zxid), time_ms, .. }) => {
                     let (zxid, time_ms) = (*zxid, *time_ms);
                     let header =
                         TxnHeader { session: SessionId(0), cxid: 0, zxid, time_ms, kind: OpCode::Error };
-                    let mut nothing = Vec::new();
-                    Txn::Error(ErrorCode::SYSTEM_ERROR).encode_record(&header, &mut nothing);
-                    put(&mut out, &nothing)?;
+                    let mut no_op = Vec::new();
+                    Txn::Error(ErrorCode::SYSTEM_ERROR).encode_record(&header, &mut no_op);
+                    put(&mut out, &no_op)?;
                 }
                 Stretch::Lost(_) => {}
             }

@@ -1,12 +1,13 @@
 //! Finds files that hold a snapshot, a log or a backup where no server reads them.
 //!
-//! Recovery takes exact names only (`data_dirs`). Beside `snapshot.0x300000007` it would start empty, and an ensemble would
-//! replicate that. So such a file stops the start. A copy of history that the directory has anyway (`log.1.bak`) does not,
-//! nor does a backup beside the server's own data.
+//! Recovery reads only exact names (`data_dirs.rs`). With only `snapshot.0x300000007` in the directory, a
+//! server would start empty, and an ensemble would replicate that. So such a file stops the start. A copy of
+//! history that the directory has anyway (`log.1.bak`) does not, nor does a backup beside the server's own
+//! data.
 
 use crate::{
     backup::backup_file,
-    data_dirs::{DataDirs, NamedFile, RESTORING, hex, log_zxid, or_none, snapshot_zxid},
+    data_dirs::{DataDirs, NamedFile, RESTORING, empty_if_missing, hex, log_zxid, snapshot_zxid},
     device::disk::PREPARED_PREFIX,
     log::{
         log_scan::Finding,
@@ -25,6 +26,9 @@ use zkfast_wire::Zxid;
 /// Name prefixes of the server's temporary files.
 const TEMPORARY: [&str; 4] = [PREPARED_PREFIX, "writing-snapshot.", "probe-direct", "uploaded"];
 
+/// So much of a misnamed log is read to find its first zxid.
+const FIRST_RECORD_BYTES_MAX: u64 = 4 << 20;
+
 /// The type of a file's content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileKind {
@@ -37,10 +41,10 @@ pub enum FileKind {
 }
 
 impl FileKind {
-    /// By its first bytes; `None` for any other file.
+    /// Detects the type from the file's first bytes. `None` for any other file.
     pub fn of(path: &Path) -> io::Result<Option<Self>> {
         let mut head = Vec::new();
-        // What cannot be unpacked is none of them.
+        // A file that cannot be decompressed is none of these types.
         let _ = snapshot_scan::plain(File::open(path)?)?.take(16).read_to_end(&mut head);
         let magics: [(&[u8], _); 3] =
             [(b"ZKLG", Self::Log), (b"ZKSN", Self::Snapshot), (backup_file::MAGIC, Self::Backup)];
@@ -51,7 +55,7 @@ impl FileKind {
 /// Refuses directories in which a server would overlook data.
 ///
 /// # Errors
-/// The first such file and what to do, in words.
+/// A message that names the first such file and the fix.
 pub fn check(dirs: &DataDirs) -> Result<(), String> {
     let found = find(dirs).map_err(|error| format!("cannot read {}: {error}", dirs.snapshots.display()))?;
     match &found[..] {
@@ -61,28 +65,28 @@ pub fn check(dirs: &DataDirs) -> Result<(), String> {
     }
 }
 
-/// All that a server would overlook. The directories need not exist yet.
+/// Lists all data that a server would overlook. The directories need not exist yet.
 pub fn find(dirs: &DataDirs) -> io::Result<Vec<Finding>> {
     let mut found = Vec::new();
     let staged = dirs.snapshots.join(RESTORING);
     if staged.is_dir() {
         found.push(Finding::damage(&staged, "a restore was interrupted. Run it again, with --force"));
     }
-    let (snapshots, logs) = (or_none(dirs.snapshots())?, or_none(dirs.logs())?);
+    let (snapshots, logs) = (empty_if_missing(dirs.snapshots())?, empty_if_missing(dirs.logs())?);
     let is_empty = logs.is_empty() && snapshots.iter().all(|snapshot| snapshot.zxid == Zxid::ZERO);
     for directory in dirs.distinct() {
         let listed = fs::read_dir(directory)
             .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>());
-        let mut paths = or_none(listed)?;
+        let mut paths = empty_if_missing(listed)?;
         paths.sort();
         found.extend(
             paths
                 .iter()
                 .filter(|path| path.is_file())
-                .filter_map(|path| judge(path, &snapshots, &logs, is_empty)),
+                .filter_map(|path| check_file(path, &snapshots, &logs, is_empty)),
         );
         if is_empty {
-            // Copied one level too high or too low.
+            // The data may have been copied one level too high or too low.
             for wrong in [directory.with_file_name("."), directory.join("version-2")] {
                 let beside = DataDirs { snapshots: wrong.clone(), logs: wrong };
                 let files = beside.snapshots().into_iter().chain(beside.logs()).flatten();
@@ -98,7 +102,7 @@ pub fn find(dirs: &DataDirs) -> io::Result<Vec<Finding>> {
     Ok(found)
 }
 
-fn judge(path: &Path, snapshots: &[NamedFile], logs: &[NamedFile], is_empty: bool) -> Option<Finding> {
+fn check_file(path: &Path, snapshots: &[NamedFile], logs: &[NamedFile], is_empty: bool) -> Option<Finding> {
     let name = path.file_name()?.to_string_lossy();
     if log_zxid(&name).or(snapshot_zxid(&name)).is_some()
         || TEMPORARY.iter().any(|prefix| name.starts_with(prefix))
@@ -108,12 +112,12 @@ fn judge(path: &Path, snapshots: &[NamedFile], logs: &[NamedFile], is_empty: boo
     let by_name = [("snapshot.0x", FileKind::Snapshot), ("log.0x", FileKind::Log)];
     let by_name = by_name.into_iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, kind)| kind);
     let kind = FileKind::of(path).ok().flatten().or(by_name)?;
-    // The zxid of an exact name with something appended.
-    let copy_of = |prefix: &str| {
+    // The zxid in a name that is a valid one with a suffix, such as `log.1f.bak`.
+    let zxid_in_name = |prefix: &str| {
         hex(name.strip_prefix(prefix)?.split(|letter: char| !letter.is_ascii_alphanumeric()).next()?)
     };
     let is_covered = |prefix, files: &[NamedFile]| {
-        copy_of(prefix).zip(files.last()).is_some_and(|(zxid, newest)| zxid <= newest.zxid)
+        zxid_in_name(prefix).zip(files.last()).is_some_and(|(zxid, newest)| zxid <= newest.zxid)
     };
     let message = match kind {
         FileKind::Log if is_covered("log.", logs) => return None,
@@ -128,8 +132,8 @@ fn judge(path: &Path, snapshots: &[NamedFile], logs: &[NamedFile], is_empty: boo
             );
             return None;
         }
-        // What Apache was writing when it was killed (`AtomicFileOutputStream`).
-        FileKind::Snapshot if copy_of("snapshot.").is_some() && name.ends_with(".tmp") && !snapshots.is_empty() => return None,
+        // A file that Apache was writing when it was killed (`AtomicFileOutputStream`).
+        FileKind::Snapshot if zxid_in_name("snapshot.").is_some() && name.ends_with(".tmp") && !snapshots.is_empty() => return None,
         FileKind::Log => format!(
             "this is a transaction log under a name that no server reads. Rename it to {}, uncompressed, or move it out of this \
              directory",
@@ -152,6 +156,6 @@ fn judge(path: &Path, snapshots: &[NamedFile], logs: &[NamedFile], is_empty: boo
 
 fn first_zxid(log: &Path) -> Option<Zxid> {
     let mut head = Vec::new();
-    File::open(log).ok()?.take(4 << 20).read_to_end(&mut head).ok()?;
+    File::open(log).ok()?.take(FIRST_RECORD_BYTES_MAX).read_to_end(&mut head).ok()?;
     records::read(&head, LOG_HEADER.len()).ok().map(|record| record.zxid)
 }

@@ -4,7 +4,8 @@
 //! it too. The repairs that follow (a torn tail is cut, an empty log removed) may be interrupted and done
 //! again.
 //!
-//! Promises: a tree that holds every acknowledged transaction, or a refusal that names file, offset and zxid.
+//! The result is a tree with every acknowledged transaction, or an error that names the file, the offset and
+//! the zxid.
 
 pub mod cut_off;
 pub mod deferred_check;
@@ -21,7 +22,7 @@ pub mod traces;
 pub mod upkeep;
 
 use crate::{
-    data_dirs::{DataDirs, naming},
+    data_dirs::{DataDirs, add_path},
     log::{history::Run, log_cursor::LogCursor},
     snapshot::{self, InvalidSnapshot, SnapshotError, SnapshotOptions, snapshot_scan},
 };
@@ -42,11 +43,12 @@ pub const SNAPSHOTS_TRIED_MAX: usize = 100;
 
 /// Why the server must not start on these files.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum RecoveryError {
     /// The logs cannot be used as they are.
     #[error(transparent)]
     Log(#[from] ReplayError),
-    /// The files lead to a state, but show that they once had more.
+    /// The files are consistent, but show that they once had more transactions.
     #[error(transparent)]
     Lost(#[from] LossTrace),
     /// There are snapshots, but none is valid.
@@ -56,17 +58,9 @@ pub enum RecoveryError {
          server's version-2 directory aside and let it copy their state",
         path.display()
     )]
-    NoValidSnapshot {
-        /// The snapshot directory.
-        path: PathBuf,
-        /// How many were tried.
-        tried: usize,
-        /// Name of the newest.
-        newest: String,
-        /// The reason why it is invalid.
-        reason: InvalidSnapshot,
-    },
-    /// The newest snapshot is damaged, and the logs do not lead from an older one to its state.
+    NoValidSnapshot { path: PathBuf, tried: usize, newest: String, reason: InvalidSnapshot },
+    /// The newest snapshot is damaged, and the logs do not lead from an older one to its state. They have
+    /// nothing between `before` and `zxid`, which is the zxid in its name.
     #[error(
         "{} is damaged ({reason}), and the logs after the next older snapshot do not lead to its state: they have \
          nothing between {before} and {zxid}, so acknowledged transactions would be gone. Restore the file from a backup; or, in an \
@@ -75,16 +69,7 @@ pub enum RecoveryError {
          the snapshot away, and lose what it held",
         path.display()
     )]
-    SnapshotLost {
-        /// The snapshot.
-        path: PathBuf,
-        /// The reason why it is invalid.
-        reason: InvalidSnapshot,
-        /// Its last transaction, or an earlier one.
-        zxid: Zxid,
-        /// The last transaction before it that is still there.
-        before: Zxid,
-    },
+    SnapshotLost { path: PathBuf, reason: InvalidSnapshot, zxid: Zxid, before: Zxid },
     /// There are logs but no snapshot at all.
     #[error(
         "there are logs in {} but no snapshot: the state they continue is missing. Restore a snapshot from a backup; \
@@ -92,23 +77,11 @@ pub enum RecoveryError {
          snapshot.trust.empty=true in zoo.cfg",
         path.display()
     )]
-    NoSnapshot {
-        /// The log directory.
-        path: PathBuf,
-    },
+    NoSnapshot { path: PathBuf },
     /// A transaction cannot be applied.
     #[error("transaction {zxid} at byte {offset} of {} cannot be applied: {source}", path.display())]
-    Transaction {
-        /// The log file.
-        path: PathBuf,
-        /// Byte offset of the record.
-        offset: u64,
-        /// The transaction.
-        zxid: Zxid,
-        /// The cause of the error.
-        source: ApplyError,
-    },
-    /// Nodes of a kind that is not enabled.
+    Transaction { path: PathBuf, offset: u64, zxid: Zxid, source: ApplyError },
+    /// The data has TTL znodes, but `extendedTypesEnabled` is off.
     #[error(
         "the znode {} has children and belongs to 0x{:x}, which is no session here: it was created as a TTL node. Start the \
          server with extendedTypesEnabled=true in zoo.cfg (or -Dzookeeper.extendedTypesEnabled=true in JVMFLAGS), as it had \
@@ -126,12 +99,7 @@ pub enum RecoveryError {
     FirstSnapshot(#[from] SnapshotError),
     /// A directory cannot be read.
     #[error("cannot read {}: {source}", path.display())]
-    Io {
-        /// The directory.
-        path: PathBuf,
-        /// The underlying I/O error.
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }
 
 /// How to recover.
@@ -139,9 +107,10 @@ pub enum RecoveryError {
 pub struct RecoveryOptions {
     /// `snapshot.trust.empty`: logs without any snapshot continue an empty tree.
     pub trusts_empty: bool,
-    /// A disk with neither logs nor snapshots is not taken for the beginning (P4): it gets no snapshot.
+    /// An empty disk is not trusted to be a new server's (P4), so no initial snapshot is written.
     pub doubts_empty: bool,
-    /// No other voter can refill this server, so the files must hold all that its markers show.
+    /// No other voter can refill this server, so the files must hold every transaction that its marker files
+    /// (`markers/`) record.
     pub is_only_copy: bool,
     /// How the first snapshot of an empty disk is written.
     pub snapshot: SnapshotOptions,
@@ -157,13 +126,13 @@ pub struct UsedSnapshot {
     pub zxid: Zxid,
     /// The file.
     pub path: PathBuf,
-    /// Plain bytes.
+    /// Its uncompressed size.
     pub bytes: u64,
     /// Time to read, verify and load it.
     pub elapsed: Duration,
 }
 
-/// A snapshot that was passed over: to be logged as a warning.
+/// An invalid snapshot that recovery has skipped. The server logs a warning for it.
 #[derive(Debug)]
 pub struct SkippedSnapshot {
     /// The file.
@@ -182,9 +151,10 @@ pub struct Recovered {
     pub last: Zxid,
     /// `None` if there was none, because the disk was empty or its logs were trusted to begin with nothing.
     pub snapshot: Option<UsedSnapshot>,
-    /// The state from which on the logs hold every transaction: that of the snapshot, or of an older one.
+    /// The logs hold every transaction after this zxid, which is that of the loaded snapshot or of an older
+    /// one.
     pub floor: Zxid,
-    /// The transactions after it.
+    /// The zxids after `floor`.
     pub history: Vec<Run>,
     /// Snapshots that are not valid.
     pub skipped: Vec<SkippedSnapshot>,
@@ -213,9 +183,6 @@ impl Recovered {
 ///
 /// Where there is no snapshot, one of the initial tree is written before this returns, so that logs are never without a
 /// snapshot before them: on an empty disk, and with logs that are trusted to begin with an empty tree.
-///
-/// # Errors
-/// [`RecoveryError`]: do not start.
 pub fn recover(
     dirs: &DataDirs,
     config: &TreeConfig,
@@ -240,11 +207,11 @@ fn read_and_repair(
     rules: ReadRules,
 ) -> Result<Recovered, RecoveryError> {
     // This comes first, because a compressed snapshot needs the space to be unpacked.
-    snapshot::remove_unfinished(dirs).map_err(reading(&dirs.snapshots))?;
+    snapshot::remove_unfinished(dirs).map_err(read_error_at(&dirs.snapshots))?;
     RecoveryPlan::read(dirs, config, options, rules)?.repair(dirs, config, options)
 }
 
-pub(crate) fn reading(path: &Path) -> impl FnOnce(io::Error) -> RecoveryError {
+pub(crate) fn read_error_at(path: &Path) -> impl FnOnce(io::Error) -> RecoveryError {
     move |source| RecoveryError::Io { path: path.to_owned(), source }
 }
 
@@ -253,7 +220,7 @@ pub(crate) fn reading(path: &Path) -> impl FnOnce(io::Error) -> RecoveryError {
 /// # Errors
 /// [`RecoveryError::NoSnapshot`] if they do not, or [`RecoveryError::Io`].
 pub fn check_without_snapshot(dirs: &DataDirs, trusts_empty: bool) -> Result<(), RecoveryError> {
-    if !trusts_empty && has_records(dirs).map_err(reading(&dirs.logs))? {
+    if !trusts_empty && has_records(dirs).map_err(read_error_at(&dirs.logs))? {
         return Err(RecoveryError::NoSnapshot { path: dirs.logs.clone() });
     }
     Ok(())
@@ -277,7 +244,7 @@ pub fn check_logs(dirs: &DataDirs) -> Result<(), ReplayError> {
 fn has_records(dirs: &DataDirs) -> io::Result<bool> {
     for log in dirs.logs()? {
         // A record after damage counts too.
-        let mut cursor = LogCursor::open(&log, Some(Zxid(i64::MAX))).map_err(naming(&log.path))?;
+        let mut cursor = LogCursor::open(&log, Some(Zxid(i64::MAX))).map_err(add_path(&log.path))?;
         if cursor.advance().is_ok() {
             return Ok(true);
         }

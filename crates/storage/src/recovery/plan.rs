@@ -5,13 +5,14 @@ use super::{
     Recovered, RecoveryError, RecoveryOptions, SNAPSHOTS_TRIED_MAX, SkippedSnapshot, UsedSnapshot,
     check_without_snapshot, cut_off,
     log_batches::{self, LogsRead},
+    read_error_at,
     read_rules::{FileAccess, ReadRules},
-    reading, rebuild,
+    rebuild,
     replay::{self, Gap, GapCause, ReplayError, Replayed, SurvivedDamage, UnsyncedTail},
     traces::{self, DataMarkers},
 };
 use crate::{
-    data_dirs::{DataDirs, NamedFile, naming},
+    data_dirs::{DataDirs, NamedFile, add_path},
     log::log_scan::Finding,
     markers::{lock::has_writer, needed_log, proven},
     snapshot::{self, InvalidSnapshot, SnapshotFile, snapshot_scan},
@@ -20,7 +21,8 @@ use std::{io, path::Path, thread::Scope, time::Instant};
 use zkfast_tree::{Tree, TreeConfig};
 use zkfast_wire::Zxid;
 
-/// Older snapshots that are tried in place of a wrong one. Each costs a whole recovery.
+/// The number of older snapshots that are tried if the newest contradicts the log's digests. Each costs a
+/// whole recovery.
 const OLDER_TRIED_MAX: usize = 3;
 
 /// What a start recovers, and the repairs that it needs.
@@ -34,9 +36,6 @@ pub struct RecoveryPlan {
 
 impl RecoveryPlan {
     /// Makes all decisions of a recovery from `dirs`, which must exist. Changes no file.
-    ///
-    /// # Errors
-    /// [`RecoveryError`]: a server must not start on these files.
     pub fn read(
         dirs: &DataDirs,
         config: &TreeConfig,
@@ -82,7 +81,8 @@ impl RecoveryPlan {
             && tree.digest_mismatches().0 == 0
     }
 
-    /// False if the tree had no room. The recovered tree is then empty, and no rule about znodes was checked.
+    /// False if the tree exceeded a tool's memory limit. The recovered tree is then empty, and no rule about
+    /// znodes was checked.
     pub fn has_tree(&self) -> bool {
         self.has_tree
     }
@@ -140,8 +140,8 @@ impl RecoveryPlan {
         if recovered.snapshot.is_none() && (recovered.replayed.records > 0 || !options.doubts_empty) {
             // Snapshot the initial tree even if the logs hold transactions: it is the state that was trusted,
             // it fits on a nearly full disk, and it survives when a leader truncates the log.
-            let mut beginning = Tree::new(TreeConfig { growth: None, ..config.clone() });
-            snapshot::write(beginning.snapshot(), dirs, options.snapshot, None)?;
+            let mut initial_tree = Tree::new(TreeConfig { growth: None, ..config.clone() });
+            snapshot::write(initial_tree.snapshot(), dirs, options.snapshot, None)?;
         }
         recovered.elapsed += started.elapsed();
         Ok(recovered)
@@ -184,7 +184,7 @@ fn may_be_loss(gap: &Gap) -> bool {
     matches!(gap.cause, GapCause::Unknown { .. })
 }
 
-/// The arguments of a reading.
+/// The inputs of [`RecoveryPlan::read`].
 #[derive(Clone, Copy)]
 struct RecoverySource<'a> {
     dirs: &'a DataDirs,
@@ -198,7 +198,7 @@ impl<'a> RecoverySource<'a> {
     /// used, if that contradicts the digests in the log.
     fn read_without(self, wrong: &[NamedFile]) -> Result<(RecoveryPlan, Option<Zxid>), RecoveryError> {
         let (started, mut skipped) = (Instant::now(), Vec::new());
-        let mut snapshots = self.dirs.snapshots().map_err(reading(&self.dirs.snapshots))?;
+        let mut snapshots = self.dirs.snapshots().map_err(read_error_at(&self.dirs.snapshots))?;
         snapshots.retain(|file| !wrong.contains(file));
         let (mut tree, snapshot, LogsRead { replayed, damage, floor, history }) =
             std::thread::scope(|scope| self.load_and_replay(scope, snapshots, &mut skipped))?;
@@ -225,7 +225,7 @@ impl<'a> RecoverySource<'a> {
     }
 
     /// Loads the newest of `snapshots` that parses with a good checksum, and replays the logs after it. Adds
-    /// newer snapshots to `skipped`. Returns no tree if it has no room.
+    /// newer snapshots to `skipped`. Returns no tree if it exceeds a tool's memory limit.
     fn load_and_replay<'scope>(
         self,
         scope: &'scope Scope<'scope, '_>,
@@ -251,7 +251,7 @@ impl<'a> RecoverySource<'a> {
                 }
                 // Falling back to an older snapshot would not fix this error.
                 Err(InvalidSnapshot::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
-                    return Err(reading(&dirs.snapshots)(naming(&path)(error)));
+                    return Err(read_error_at(&dirs.snapshots)(add_path(&path)(error)));
                 }
                 Err(reason) => skipped.push(SkippedSnapshot { path, zxid, reason }),
             }
@@ -271,7 +271,8 @@ impl<'a> RecoverySource<'a> {
             .map(|logs| (tree, None, logs))
     }
 
-    /// Opens and verifies a snapshot. Returns `None` for a valid one whose tree has no room.
+    /// Opens and verifies a snapshot. Returns `None` for a valid one whose tree would exceed a tool's memory
+    /// limit.
     fn open(self, path: &Path) -> Result<Option<SnapshotFile>, InvalidSnapshot> {
         let FileAccess::Shared { tree_bytes_max } = self.rules.access else {
             return SnapshotFile::open(path).map(Some);
@@ -282,12 +283,13 @@ impl<'a> RecoverySource<'a> {
     }
 }
 
-/// A snapshot that was passed over and whose state the logs do not lead to, with the last transaction before
-/// it.
+/// Finds a skipped snapshot whose state the logs do not reach. Returns its index, and the last transaction
+/// before it.
 ///
-/// An unfinished snapshot counts only if the logs go on after it: its server died while it wrote it, maybe as
-/// a learner whose log does not lead there, and had promised nothing on its strength yet. If the snapshots
-/// `were_complete`, an unfinished one was truncated later.
+/// An unfinished snapshot counts only if the logs continue after it. Otherwise its server died while writing
+/// it, and had acknowledged nothing that depends on it. That server may have been a learner whose log does
+/// not reach the snapshot. But if the snapshots `were_complete`, an unfinished one was truncated later, and
+/// always counts.
 fn first_lost(
     skipped: &[SkippedSnapshot],
     replayed: &Replayed,
@@ -299,7 +301,7 @@ fn first_lost(
             .iter()
             .find(|gap| may_be_loss(gap) && gap.after < skipped.zxid && skipped.zxid < gap.found);
         let was_complete = were_complete || !matches!(skipped.reason, InvalidSnapshot::Unfinished);
-        let is_behind_all = skipped.zxid > replayed.last && was_complete;
-        hole.map(|gap| gap.after).or(is_behind_all.then_some(replayed.last)).map(|before| (index, before))
+        let is_beyond_logs = skipped.zxid > replayed.last && was_complete;
+        hole.map(|gap| gap.after).or(is_beyond_logs.then_some(replayed.last)).map(|before| (index, before))
     })
 }

@@ -2,7 +2,7 @@
 
 use zkfast_tree::Tree;
 
-/// Who reads the files.
+/// Whether the reader has exclusive access to the files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileAccess {
     /// A process that has locked the directories.

@@ -1,7 +1,7 @@
 //! Repairs a corrupt tree: rebuilds it from a snapshot and the logs, and keeps the faulty files as evidence.
 
 use crate::{
-    data_dirs::{DataDirs, NamedFile, link_or_copy, naming, sync_names},
+    data_dirs::{DataDirs, NamedFile, add_path, link_or_copy, sync_names},
     log::history::LogReader,
     private,
     snapshot::SnapshotFile,
@@ -11,7 +11,7 @@ use std::{fs, io, path::Path};
 use zkfast_tree::{SnapshotWriter, Tree, TreeConfig};
 use zkfast_wire::{OpCode, Txn, Zxid};
 
-/// Failed transactions in a row that the search for a digest passes.
+/// The search for a digest skips at most this many consecutive failed transactions.
 const FAILED_SKIPPED_MAX: u32 = 100_000;
 
 /// Prefix of a folder with the files that a repair replaced. The last zxid follows, in hex.
@@ -29,14 +29,14 @@ impl Rebuild {
     pub fn from_newest(dirs: &DataDirs, through: Zxid) -> io::Result<Self> {
         let mut outcome = Err(io::Error::other("there is no snapshot"));
         for snapshot in dirs.snapshots()?.iter().rev().filter(|snapshot| snapshot.zxid <= through) {
-            outcome = outcome.or_else(|_| Self::from(dirs, snapshot, through));
+            outcome = outcome.or_else(|_| Self::from_snapshot(dirs, snapshot, through));
         }
         outcome
     }
 
-    fn from(dirs: &DataDirs, file: &NamedFile, through: Zxid) -> io::Result<Self> {
+    fn from_snapshot(dirs: &DataDirs, file: &NamedFile, through: Zxid) -> io::Result<Self> {
         let snapshot =
-            SnapshotFile::open(&file.path).map_err(io::Error::other).map_err(naming(&file.path))?;
+            SnapshotFile::open(&file.path).map_err(io::Error::other).map_err(add_path(&file.path))?;
         let mut log = LogReader::new(dirs, file.zxid, through)?;
         while log.next_record().map_err(io::Error::other)?.is_some() {}
         Ok(Self { snapshot, zxid: file.zxid, log: LogReader::new(dirs, file.zxid, through)? })

@@ -1,12 +1,13 @@
-//! Reads the logs back, from the right file to the last record, and returns the repairs needed (rows P9, P10, P15,
-//! P31).
+//! Reads the logs from the snapshot's zxid to the last record, and returns the repairs that they need (rows
+//! P9, P10, P15, P31).
 //!
 //! Reading and repairing are two steps: nothing on the disk changes before everything was read and checked, and each
 //! repair may be interrupted and done again.
 //!
-//! Promises: records come in strictly rising zxid order; none that was logged is missing, from the snapshot on, as far as
-//! the files can tell; only the last log with anything in it may be torn, or one that Apache took over so. Damage among the
-//! transactions that the snapshot covers is logged as a warning.
+//! Records are delivered in strictly rising zxid order. As far as the files can show, none after the snapshot
+//! is missing. Only the last non-empty log may be torn, or a log after which Apache took over. Damage among
+//! the *covered* transactions, which the snapshot already has, is only logged as a warning. `log/segment.rs`
+//! describes the flush marks and progress marks.
 //!
 //! A missing zxid is not necessarily lost. Apache's leader consumes a zxid without logging anything when it fails to
 //! prepare a multi (for example, a part without a path), and its own followers and restarts ignore the gap. A loss within
@@ -39,8 +40,9 @@ use zkfast_wire::Zxid;
 
 /// Why the logs cannot be used as they are.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum ReplayError {
-    /// Acknowledged records may be lost.
+    /// Acknowledged records may be lost. `after` is the last good transaction before `offset`.
     #[error(
         "{} is damaged at byte {offset}, after zxid {after} ({ending}): acknowledged transactions may be gone, so it is not cut. \
          Restore the file from a backup; or, in an ensemble, \
@@ -49,25 +51,12 @@ pub enum ReplayError {
          With --skip, the repair of a standalone server's log drops only the damaged part",
         path.display()
     )]
-    Damaged {
-        /// The log file.
-        path: PathBuf,
-        /// Where reading stopped.
-        offset: u64,
-        /// The last good transaction before.
-        after: Zxid,
-        /// The way the records end there.
-        ending: Ending,
-    },
+    Damaged { path: PathBuf, offset: u64, after: Zxid, ending: Ending },
     /// A log that is not the last one is empty, or a file is no log at all.
     #[error("{} is not a transaction log ({reason}): restore it from a backup, or remove it if it is not one of this server's", path.display())]
-    NotALog {
-        /// The file.
-        path: PathBuf,
-        /// The cause of the error.
-        reason: &'static str,
-    },
-    /// Transactions are missing between two files, or between the snapshot and the first one.
+    NotALog { path: PathBuf, reason: &'static str },
+    /// Transactions are missing between two files, or between the snapshot and the first file. The history
+    /// ends with `after`, but the log that begins with `found` was started after `previous`.
     #[error(
         "transactions are missing: {found} in {} (byte {offset}) was logged after {previous}, but what is there ends with \
          {after}; a log file is gone, or the end of the one before. Restore it from a backup; or, in an ensemble, \
@@ -75,28 +64,10 @@ pub enum ReplayError {
          server's version-2 directory aside and let it copy their state",
         path.display()
     )]
-    Missing {
-        /// The log file.
-        path: PathBuf,
-        /// Where the later record lies.
-        offset: u64,
-        /// The last transaction before the hole.
-        after: Zxid,
-        /// The last transaction that was in the log when the file was begun.
-        previous: Zxid,
-        /// The first one after it.
-        found: Zxid,
-    },
+    Missing { path: PathBuf, offset: u64, after: Zxid, previous: Zxid, found: Zxid },
     /// A file operation failed.
     #[error("cannot {action} {}: {source}", path.display())]
-    Io {
-        /// The operation that failed.
-        action: &'static str,
-        /// On what.
-        path: PathBuf,
-        /// The underlying I/O error.
-        source: io::Error,
-    },
+    Io { action: &'static str, path: PathBuf, source: io::Error },
 }
 
 pub(crate) fn io_error<'a>(
@@ -108,28 +79,16 @@ pub(crate) fn io_error<'a>(
 
 /// A repair that the logs need before the next server uses them.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Repair {
-    /// Cut a torn tail: nothing after `bytes` was acknowledged.
-    Cut {
-        /// The log file.
-        path: PathBuf,
-        /// Its good bytes.
-        bytes: u64,
-    },
-    /// Finish a whole log that has a progress mark still, which earlier releases take for damage once another log follows.
-    /// Or remove harmless damage from the end of a log, before another repair removes the proof that it is
-    /// harmless.
-    Trim {
-        /// The log file.
-        path: PathBuf,
-        /// Its bytes through its last flush mark, or through its last record.
-        bytes: u64,
-    },
+    /// Truncate a torn tail: nothing after the first `bytes` was acknowledged.
+    Cut { path: PathBuf, bytes: u64 },
+    /// Truncate a log to `bytes` without losing a record. This removes a progress mark, which earlier
+    /// releases take for damage once another log follows. Or it removes harmless damage from the end of a
+    /// log, before another repair removes the proof that it is harmless.
+    Trim { path: PathBuf, bytes: u64 },
     /// Remove a log without a record. Its name is the zxid that the next transaction will get.
-    Remove {
-        /// The log file.
-        path: PathBuf,
-    },
+    Remove { path: PathBuf },
 }
 
 impl Repair {
@@ -139,7 +98,8 @@ impl Repair {
         if end > LOG_HEADER.len() { Self::Cut { path, bytes: end as u64 } } else { Self::Remove { path } }
     }
 
-    /// The same for damage that hides no needed transaction, and is not reported as a torn write.
+    /// Like [`Self::ending_at`], for damage that hides no needed transaction, and is not reported as a torn
+    /// write.
     fn trimming_at(path: &Path, end: usize) -> Self {
         match Self::ending_at(path, end) {
             Self::Cut { path, bytes } => Self::Trim { path, bytes },
@@ -152,17 +112,17 @@ impl Repair {
     }
 }
 
-/// Zxids of one epoch without a transaction, between two that have one. Of several that were never logged and whose
-/// later neighbours are in one file, the first is told.
+/// A range of zxids within one epoch that have no transaction. If one file has several gaps that were never
+/// logged, only the first is reported.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Gap {
-    /// The transaction before.
+    /// The transaction before the gap.
     pub after: Zxid,
-    /// The one after it.
+    /// The transaction after the gap.
     pub found: Zxid,
-    /// The file of the one after it.
+    /// The file that holds `found`.
     pub path: PathBuf,
-    /// How it came about, as far as the files can tell.
+    /// The cause, as far as the files show it.
     pub cause: GapCause,
 }
 
@@ -201,9 +161,10 @@ impl fmt::Display for Gap {
 /// How zxids came to have no transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum GapCause {
-    /// Nobody ever logged them: both neighbours are in one file, which has so many gaps, or the later file says so.
+    /// No server ever logged them. Either both neighbours are in one file, or the later file records its
+    /// predecessor.
     NeverLogged {
-        /// Gaps in the file.
+        /// The number of such gaps in the file.
         count: u64,
     },
     /// They may have been in a file that is gone.
@@ -218,11 +179,9 @@ pub enum GapCause {
 pub struct Replayed {
     /// The last zxid in the logs, or the one to start after.
     pub last: Zxid,
-    /// Records handed out.
+    /// The number of records passed to `apply`.
     pub records: u64,
-    /// Records that were not above the one before, and skipped.
-    pub(crate) repeated: u64,
-    /// Zxids without a transaction: to be told in the server's log.
+    /// The zxids without a transaction, for the server's log.
     pub gaps: Vec<Gap>,
     /// To be carried out with [`repair`], in this order.
     pub repairs: Vec<Repair>,
@@ -320,7 +279,8 @@ pub fn replay<E: From<ReplayError>>(
     }
     let is_first_removed =
         needed.first().is_some_and(|first| outcome.repairs.iter().any(|repair| repair.removes(first)));
-    // These repairs decide nothing, and a running server may still be finishing the older log.
+    // A tool skips these repairs: they do not affect the outcome, and a running server may still be finishing
+    // the older log.
     if is_first_removed && !rules.is_shared() {
         outcome.repairs = [repairs_of_superseded(older, after), outcome.repairs].concat();
     }
@@ -365,22 +325,6 @@ fn count_used(logs: &[NamedFile]) -> Result<usize, ReplayError> {
         }
     }
     Ok(0)
-}
-
-/// The position of a record in its file.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum RecordRank {
-    First,
-    Later,
-}
-
-/// How a record follows the transaction that was applied before it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Continuity {
-    /// The files show no sign of a loss between them.
-    Unbroken,
-    /// A log between them may be gone.
-    AfterHole,
 }
 
 /// The state that a replay carries from record to record, and from file to file.
@@ -433,16 +377,15 @@ impl ReplayProgress {
         apply: &mut impl FnMut(Place<'_>) -> Result<(), E>,
     ) -> Result<Ending, E> {
         let mut indexer = LogIndexer::new(path.to_owned());
-        let mut next_rank = RecordRank::First;
+        let mut is_at_start = true;
         loop {
             let Record { zxid, offset, transaction, .. } = match cursor.advance() {
                 Ok(_) => cursor.record(),
                 Err(ending) => return Ok(ending),
             };
             let offset = offset as u64;
-            let rank = std::mem::replace(&mut next_rank, RecordRank::Later);
+            let is_first_in_file = std::mem::take(&mut is_at_start);
             if self.newest.is_some_and(|newest| zxid <= newest) {
-                self.outcome.repeated += 1;
                 continue;
             }
             self.newest = Some(zxid);
@@ -453,50 +396,48 @@ impl ReplayProgress {
                 continue;
             }
             let is_next = zxid.0 == self.outcome.last.0 + 1;
-            let continuity =
-                if is_next { Continuity::Unbroken } else { self.note_jump(zxid, rank, path, offset)? };
-            let is_after_hole = matches!(continuity, Continuity::AfterHole);
+            let is_after_hole = !is_next && self.note_jump(zxid, is_first_in_file, path, offset)?;
             apply(Place { zxid, transaction, path, offset, is_after_hole })?;
             self.outcome.last = zxid;
             self.outcome.records += 1;
         }
     }
 
-    /// Classifies a record whose zxid, `found`, is not the next one. Fails if the files prove a loss.
+    /// Classifies a record whose zxid, `found`, is not the next one. Returns whether a log before it may be
+    /// gone. Fails if the files prove a loss.
     #[cold]
     fn note_jump(
         &mut self,
         found: Zxid,
-        rank: RecordRank,
+        is_first_in_file: bool,
         path: &Path,
         offset: u64,
-    ) -> Result<Continuity, ReplayError> {
+    ) -> Result<bool, ReplayError> {
         let after = self.outcome.last;
         assert!(found > after);
-        let boundary = match rank {
-            RecordRank::First => {
-                LogBoundary::before_file(path, after, found).map_err(io_error("read", path))?
-            }
+        let boundary = if is_first_in_file {
+            LogBoundary::before_file(path, after, found).map_err(io_error("read", path))?
+        } else {
             // Records within one file are contiguous, so nothing is lost between two of them.
-            RecordRank::Later => LogBoundary::of(after, found, Some(after)),
+            LogBoundary::of(after, found, Some(after))
         };
         let gap = |cause| Gap { after, found, path: path.to_owned(), cause };
         match boundary {
             LogBoundary::Missing { previous } => {
                 Err(ReplayError::Missing { path: path.to_owned(), offset, after, previous, found })
             }
-            LogBoundary::Complete | LogBoundary::UnprovenEpochChange => Ok(Continuity::Unbroken),
+            LogBoundary::Complete | LogBoundary::UnprovenEpochChange => Ok(false),
             LogBoundary::NeverLogged => {
                 match &mut self.gap_inside {
                     Some(Gap { cause: GapCause::NeverLogged { count }, .. }) => *count += 1,
                     first => *first = Some(gap(GapCause::NeverLogged { count: 1 })),
                 }
-                Ok(Continuity::Unbroken)
+                Ok(false)
             }
             LogBoundary::UnexplainedGap => {
                 let before = self.outcome.files.last().cloned();
                 self.outcome.gaps.push(gap(GapCause::Unknown { before }));
-                Ok(Continuity::AfterHole)
+                Ok(true)
             }
         }
     }
@@ -532,7 +473,7 @@ impl ReplayProgress {
         Ok(())
     }
 
-    /// The same for a file that a server is writing, which needs no repair.
+    /// Like [`Self::finish_file`], for a file that a server is writing, which needs no repair.
     fn finish_open_file(
         &mut self,
         mut cursor: LogCursor,
@@ -556,7 +497,7 @@ impl ReplayProgress {
         self.outcome.files.push(path.to_owned());
     }
 
-    /// Holds after each file, whatever the file contains.
+    /// Asserts the invariants that hold after each file, whatever the file contains.
     fn check(&self) {
         let newest = self.newest.map_or(self.after, |newest| newest.max(self.after));
         assert_eq!(self.outcome.last, newest, "the newest record is applied, or the snapshot covers it");
@@ -588,7 +529,7 @@ fn damage(cursor: LogCursor, ending: Ending, last: Option<Zxid>, bytes: &[u8]) -
 /// A record and where it was found.
 #[derive(Clone, Copy, Debug)]
 pub struct Place<'a> {
-    /// From its header.
+    /// The zxid in the transaction's header.
     pub zxid: Zxid,
     /// Header, body and perhaps a digest.
     pub transaction: &'a [u8],
@@ -600,8 +541,8 @@ pub struct Place<'a> {
     pub(crate) is_after_hole: bool,
 }
 
-/// Carries out the repairs and makes durable what was read: records that nobody was told of yet are about to be
-/// applied and shown, so they must not vanish with the next power cut. Call it when all maps are gone.
+/// Carries out the repairs, and syncs the logs that were read. Their unacknowledged records are about to
+/// become visible, so they must survive the next power cut. Call it when no log is mapped.
 ///
 /// # Errors
 /// [`ReplayError::Io`]. Interrupted at any point, the next recovery finds the same records.
@@ -628,9 +569,10 @@ pub fn repair(dirs: &DataDirs, replayed: &Replayed) -> Result<(), ReplayError> {
     sync_names(&dirs.logs).map_err(io_error("sync", &dirs.logs))
 }
 
-/// Cuts the logs after `keep`, the last transaction to stay (P14), as a leader demands of a follower whose tail was
-/// never committed. Later files go first, newest first, so that an interruption leaves a longer log but never a hole
-/// (ZOOKEEPER-3701: a truncation that fails must be seen to fail). No log may be open.
+/// Cuts the logs after `keep`, the last transaction to stay (P14), as a leader demands of a follower whose
+/// tail was never committed. Later files are removed first, newest first, so that an interruption leaves a
+/// longer log but never a hole (ZOOKEEPER-3701: a truncation that fails must be seen to fail). No log may be
+/// open.
 ///
 /// Returns the last zxid that the logs then hold, if any is left.
 ///
@@ -640,7 +582,7 @@ pub fn truncate(dirs: &DataDirs, keep: Zxid) -> Result<Option<Zxid>, ReplayError
     let logs = dirs.logs().map_err(io_error("list", &dirs.logs))?;
     let Some(first) = logs.first() else { return Ok(None) };
     if first.zxid > keep {
-        // Everything in the logs is above: all of them go.
+        // Every record is after `keep`, so all logs are removed.
         return remove_logs(dirs, &logs).map(|()| None);
     }
     let index = first_log_for(&logs, keep);

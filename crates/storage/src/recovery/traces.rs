@@ -1,7 +1,8 @@
-//! Detects transactions that the readable files lack, from the markers and from the digests after a gap.
+//! Detects transactions that the readable files lack, from the digests after a gap and from the *markers*:
+//! the files `committedZxid`, `currentEpoch` and `neededLog`.
 //!
-//! An application cannot tell an empty or shortened tree from a correct one. So these traces fail a recovery,
-//! even if the remaining files are consistent.
+//! An application cannot tell an empty or shortened tree from a correct one. So such evidence fails a
+//! recovery, even if the remaining files are consistent.
 
 use super::{
     Recovered,
@@ -20,54 +21,41 @@ use zkfast_wire::{Epoch, Zxid};
 
 /// The evidence that the files once had more transactions.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum LossTrace {
     /// Only markers are left.
     #[error(
         "all snapshots and logs are missing, although {} shows that this server has had data",
         marker.display()
     )]
-    Deleted {
-        /// The marker.
-        marker: PathBuf,
-    },
+    Deleted { marker: PathBuf },
     /// The files end before `committedZxid`, or before the first record of the log in `neededLog`.
     #[error(
         "the snapshots and logs end at {last}, although {} shows that this server has had {committed}",
         marker.display()
     )]
-    Shortened {
-        /// The marker.
-        marker: PathBuf,
-        /// The last transaction in the files.
-        last: Zxid,
-        /// The marker's value.
-        committed: Zxid,
-    },
-    /// A log of Apache is gone.
+    Shortened { marker: PathBuf, last: Zxid, committed: Zxid },
+    /// One of Apache's logs is gone, between the transaction `after` and the log at `path`.
     #[error(
         "transactions are missing between {after} and {}: the digests from that log on do not match the \
          znodes, so a log file is gone, or the end of the one before",
         path.display()
     )]
-    Gap {
-        /// The log after the gap.
-        path: PathBuf,
-        /// The last transaction before the gap.
-        after: Zxid,
-    },
+    Gap { path: PathBuf, after: Zxid },
 }
 
 /// The markers that only a server with data writes.
 pub(super) struct DataMarkers {
     committed: Zxid,
     needed: Zxid,
-    /// One of them that exists.
+    /// The name of a marker that shows that the server has had data.
     found: Option<&'static str>,
 }
 
 impl DataMarkers {
-    /// Call it before the logs are read, so that those of a running server reach the markers. A server that
-    /// `doubts_empty` also writes `neededLog` without having a snapshot.
+    /// Call it before the logs are read, so that the logs of a running server are at least as new as the
+    /// markers. With `doubts_empty`, a server writes `neededLog` even without a snapshot, so that file proves
+    /// nothing.
     pub(super) fn read(dirs: &DataDirs, doubts_empty: bool) -> Self {
         let directory = &dirs.snapshots;
         let committed = proven::read(directory);
@@ -81,7 +69,8 @@ impl DataMarkers {
         Self { committed, needed: needed_log::read(directory), found }
     }
 
-    /// Unless the log `is_durable`, a power cut may have taken its end, as the operator has chosen.
+    /// Fails if the recovered `state` has less than the markers record. If the log is not durable
+    /// (`forceSync=no`), the operator has accepted that a power cut may shorten it.
     pub(super) fn check(
         &self,
         dirs: &DataDirs,
@@ -108,7 +97,8 @@ impl DataMarkers {
 /// Fails if zxids are missing before one of Apache's logs, and no digest has matched since.
 ///
 /// At a new epoch, zxids are always missing. The digests then also differ if the new leader's tree was wrong,
-/// which only the members together can decide. So that boundary counts only for the `is_only_copy`.
+/// which only the members together can decide. So that boundary counts only on a server without other voters
+/// (`is_only_copy`).
 pub(super) fn check_gaps(state: &Recovered, is_only_copy: bool) -> Result<(), LossTrace> {
     let Some(matched) = state.tree.digest_comparison().1.map(|difference| difference.after) else {
         return Ok(());

@@ -7,7 +7,7 @@ use zkfast_tree::Tree;
 /// Bytes of records between two calls of the hook.
 const INTERVAL_BYTES: usize = 1 << 20;
 
-/// Like the allocator that it looks after, the hook belongs to the process.
+/// The hook is global, like the allocator whose memory it compacts.
 static HOOK: OnceLock<Hook> = OnceLock::new();
 
 type Hook = Box<dyn Fn(&mut Tree) + Send + Sync>;

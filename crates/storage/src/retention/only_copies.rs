@@ -7,10 +7,11 @@ use crate::{
 };
 use std::{fmt, fs, path::PathBuf};
 
-/// These begin the names of the folders with the files that a repair or a restore has replaced.
+/// The name prefixes of the folders with the files that a repair or a restore has replaced.
 const REPLACED_PREFIXES: [&str; 2] = [rebuild::COPY_PREFIX, "before-restore"];
 
-/// The folders, each with the bytes of its files. The text is empty, or a sentence with a leading space.
+/// The folders, each with the bytes of its files. `Display` gives nothing if there are none, or else a
+/// sentence with a leading space.
 #[derive(Debug, Default)]
 pub struct OnlyCopies(Vec<(PathBuf, u64)>);
 
@@ -24,17 +25,17 @@ impl OnlyCopies {
         };
         let entries = dirs.distinct().flat_map(fs::read_dir).flatten().flatten();
         let mut folders =
-            Vec::from_iter(entries.filter(is_only_copy).map(|entry| (entry.path(), bytes(&entry))));
+            Vec::from_iter(entries.filter(is_only_copy).map(|entry| (entry.path(), total_bytes(&entry))));
         folders.sort();
         Self(folders)
     }
 }
 
-/// A restore moves whole folders into its own.
-fn bytes(entry: &fs::DirEntry) -> u64 {
+/// The size of a file, or of all files below a folder. The folder of a restore may contain other folders.
+fn total_bytes(entry: &fs::DirEntry) -> u64 {
     match entry.metadata() {
         Ok(found) if found.is_dir() => {
-            fs::read_dir(entry.path()).into_iter().flatten().flatten().map(|inner| bytes(&inner)).sum()
+            fs::read_dir(entry.path()).into_iter().flatten().flatten().map(|inner| total_bytes(&inner)).sum()
         }
         found => found.map_or(0, |file| file.len()),
     }

@@ -16,7 +16,7 @@ use std::{
 /// A flush waits for at most one step.
 const STEP_BYTES: u64 = 2 << 20;
 
-/// As [`fs::remove_file`].
+/// Like [`fs::remove_file`], but frees a large file on ext4 in steps.
 pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
     // Overlay and network file systems do not know all users of a file.
     let is_paced = fs::symlink_metadata(path)?.len() > 2 * STEP_BYTES
@@ -31,9 +31,9 @@ pub(crate) fn remove_file(path: &Path) -> io::Result<()> {
 }
 
 fn shorten(file: &File) -> io::Result<()> {
-    let facts = file.metadata()?;
-    if facts.nlink() == 0 && is_only_descriptor(file) {
-        for step in (0..facts.len().div_ceil(STEP_BYTES)).rev() {
+    let metadata = file.metadata()?;
+    if metadata.nlink() == 0 && is_only_descriptor(file) {
+        for step in (0..metadata.len().div_ceil(STEP_BYTES)).rev() {
             let started = Instant::now();
             file.set_len(step * STEP_BYTES)?;
             std::thread::sleep(started.elapsed());

@@ -1,9 +1,10 @@
 //! Removes snapshots and logs that nobody needs any more (row P36; ZooKeeper's `PurgeTxnLog`).
 //!
-//! Only *verified* snapshots count, which were read and have the right checksum (ZOOKEEPER-3231: a purge that
-//! counted files deleted the only good one). Kept are N of them, every log from the one in which the oldest
-//! of them is continued, and every snapshot newer than that, valid or not. So are the logs that a learner
-//! still needs ([`LogHold`]). Recent history stays too, as far as it fits. Runs on a helper; it blocks.
+//! A purge keeps the N newest *verified* snapshots, which were read and have the right checksum
+//! (ZOOKEEPER-3231: a purge that counted files deleted the only good one). It also keeps every newer
+//! snapshot, valid or not, the logs after the oldest kept snapshot, and the logs that a learner still needs
+//! ([`LogHold`]). Older files stay as *history* while they are younger than `historyRetention` and the disk
+//! has space. A purge blocks, so it runs on a helper thread.
 
 use crate::{
     data_dirs::{DataDirs, NamedFile, first_log_after, hex, list, sync_names},
@@ -30,13 +31,14 @@ pub const KEPT_MIN: usize = 3;
 /// Bounds of the free space that is kept for new logs: two of the smallest log files, and 2 s of writes at 256 MiB/s.
 const LOG_RESERVE_BYTES: (u64, u64) = (16 << 20, 512 << 20);
 
-/// History may take 1 part in this many of the space that would be free without it.
+/// History may take a tenth of the space that would be free without it.
 const HISTORY_DISK_DIVISOR: u64 = 10;
 
 /// The most snapshots that are kept as history. A small `snapCount` would otherwise leave so many files that starts are slow.
 const HISTORY_SNAPSHOTS_MAX: usize = 200;
 
-/// How far the logs were purged, and how far they may be: shared by a purge and the pipeline, which sends history from them.
+/// The limits of purging. Purges share them with the pipeline, which sends transactions from the logs to
+/// learners.
 #[derive(Debug)]
 pub struct PurgeMark {
     floor: AtomicI64,
@@ -45,7 +47,7 @@ pub struct PurgeMark {
     rule: Mutex<(bool, Duration)>,
 }
 
-/// While it lives, the records after a zxid are not purged.
+/// Until it is dropped, the records after its zxid are not purged.
 #[derive(Clone, Debug)]
 pub struct LogHold {
     _after: Arc<Zxid>,
@@ -58,13 +60,13 @@ impl Default for PurgeMark {
 }
 
 impl PurgeMark {
-    /// Records through this zxid may be gone: that of the oldest snapshot that is kept, or an older one that a learner needs. The
-    /// smallest zxid before the first purge.
+    /// Records through this zxid may be gone. It is the zxid of the oldest kept snapshot, or an older one
+    /// that a learner needs. Before the first purge it is the smallest zxid.
     pub fn floor(&self) -> Zxid {
         Zxid(self.floor.load(Ordering::Acquire))
     }
 
-    /// Keeps the records after `after`, as far as a purge has not chosen them yet.
+    /// Keeps the records after `after`, unless a purge is already removing them.
     pub fn hold(&self, after: Zxid) -> LogHold {
         let (after, mut holds) = (Arc::new(after), locked(&self.holds));
         holds.retain(|hold| hold.strong_count() > 0);
@@ -102,38 +104,35 @@ pub struct Purged {
     pub invalid: Vec<PathBuf>,
 }
 
-/// A file operation of a purge failed. What was removed before was not needed.
+/// A file operation of a purge failed. The files that it had already removed were not needed.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {action} {}: {source}", path.display())]
 pub struct PurgeError {
     /// The operation that failed.
     pub action: &'static str,
-    /// On what.
+    /// The file or directory.
     pub path: PathBuf,
     /// The underlying I/O error.
     pub source: io::Error,
 }
 
-/// Purges again and again while new snapshots come. It reads a snapshot at most once, and only if a removal
-/// depends on it: the read takes the log's share of a volume's quota.
+/// Runs the default purge after each new snapshot. It reads a snapshot at most once, and only if a removal
+/// depends on it, because that read competes with the log for a cloud volume's bandwidth.
 #[derive(Debug)]
 pub struct Purger {
     dirs: DataDirs,
     mark: Arc<PurgeMark>,
-    /// Snapshots that proved to be whole.
-    whole: BTreeSet<PathBuf>,
+    /// The snapshots whose checksum was verified.
+    verified: BTreeSet<PathBuf>,
 }
 
 impl Purger {
     /// Creates a purger that keeps [`KEPT_MIN`] snapshots of these directories.
     pub fn new(dirs: DataDirs, mark: Arc<PurgeMark>) -> Self {
-        Self { dirs, mark, whole: BTreeSet::new() }
+        Self { dirs, mark, verified: BTreeSet::new() }
     }
 
-    /// As [`purge`].
-    ///
-    /// # Errors
-    /// [`PurgeError`].
+    /// Like [`purge`], but does nothing unless default purging applies.
     pub fn purge(&mut self) -> Result<Purged, PurgeError> {
         let Some(history) = self.mark.default_purging() else { return Ok(Purged::default()) };
         self.keep(KEPT_MIN, history).inspect(warn_of_invalid)
@@ -149,21 +148,21 @@ impl Purger {
         // The server's check of its files reports a directory that cannot be listed.
         let snapshots = dirs.snapshots().unwrap_or_default();
         let snapshot_bytes = total_bytes(snapshots.last());
-        let is_short = |directory: &Path| {
+        let lacks_space = |directory: &Path| {
             Space::of(directory).is_ok_and(|disk| {
                 let log_bytes = disk.total_bytes / 8;
                 let reserve = 2 * snapshot_bytes + log_bytes.clamp(LOG_RESERVE_BYTES.0, LOG_RESERVE_BYTES.1);
                 disk.total_bytes > 0 && disk.free_bytes < reserve
             })
         };
-        remove_folders(&dirs, SUPERSEDED_PREFIX, &mut removed, |folder, _| is_short(&folder.path))?;
+        remove_folders(&dirs, SUPERSEDED_PREFIX, &mut removed, |folder, _| lacks_space(&folder.path))?;
         remove_folders(&dirs, cut_off::PREFIX, &mut removed, |folder, _| {
-            cut_off::is_uncommitted(&folder.path) && is_short(&folder.path)
+            cut_off::is_uncommitted(&folder.path) && lacks_space(&folder.path)
         })?;
         for kept in (1..=KEPT_MIN).rev() {
-            if is_short(&dirs.snapshots) || is_short(&dirs.logs) {
+            if lacks_space(&dirs.snapshots) || lacks_space(&dirs.logs) {
                 // Verify the remaining snapshots again before their fallback is removed.
-                self.whole.retain(|_| snapshots.len() <= kept);
+                self.verified.retain(|_| snapshots.len() <= kept);
                 removed.extend(self.keep(kept, Duration::ZERO)?.removed);
             }
         }
@@ -171,21 +170,18 @@ impl Purger {
     }
 
     fn keep(&mut self, kept: usize, history: Duration) -> Result<Purged, PurgeError> {
-        let (known, whole) = (self.whole.clone(), &mut self.whole);
+        let (known, verified) = (self.verified.clone(), &mut self.verified);
         let purged = purge_by(&self.dirs, (kept, history), &self.mark, Some(&known), |path| {
-            whole.contains(path) || is_whole_uncached(path) && whole.insert(path.to_owned())
+            verified.contains(path) || is_whole_uncached(path) && verified.insert(path.to_owned())
         })?;
-        self.whole.retain(|path| !purged.removed.contains(path));
+        self.verified.retain(|path| !purged.removed.contains(path));
         Ok(purged)
     }
 }
 
-/// Keeps the `kept` newest verified snapshots (at least three) and the logs that continue them; removes what is older.
-/// With fewer verified snapshots than that, only folders of superseded files go, but for the `kept` newest.
-/// `mark` is raised before anything goes.
-///
-/// # Errors
-/// [`PurgeError`].
+/// Keeps the `kept` newest verified snapshots (at least three) and the logs that continue them, and removes
+/// older files. With fewer verified snapshots, it removes only `superseded-*` folders beyond the `kept`
+/// newest. The floor in `mark` is raised before a snapshot or log is removed.
 pub fn purge(dirs: &DataDirs, kept: usize, mark: &PurgeMark) -> Result<Purged, PurgeError> {
     let history = locked(&mark.rule).1;
     purge_by(dirs, (kept.max(KEPT_MIN), history), mark, None, is_whole_uncached).inspect(warn_of_invalid)
@@ -240,8 +236,8 @@ fn purge_by(
         let mut allowance = HistoryAllowance { age: history, bytes };
         (needed.map(|needed| allowance.oldest_snapshot(&snapshots, &logs, needed)), allowance)
     };
-    let if_all_whole = with_history(snapshots.iter().rev().nth(kept - 1).map(|snapshot| snapshot.zxid));
-    let (oldest_kept, mut allowance) = match (if_all_whole, known.filter(|_| !history.is_zero())) {
+    let if_all_valid = with_history(snapshots.iter().rev().nth(kept - 1).map(|snapshot| snapshot.zxid));
+    let (oldest_kept, mut allowance) = match (if_all_valid, known.filter(|_| !history.is_zero())) {
         ((None, allowance), Some(_)) => (None, allowance),
         ((Some(oldest), allowance), Some(_)) if !has_older(&snapshots, &logs, oldest) => (None, allowance),
         ((Some(oldest), allowance), Some(known)) if count_known(&snapshots, oldest, known) >= kept => {
@@ -250,11 +246,12 @@ fn purge_by(
         _ => with_history(oldest_to_keep(&snapshots, kept, &mut outcome.invalid, is_whole)),
     };
     let folders = dirs.superseded().into_iter().rev().take(HISTORY_SNAPSHOTS_MAX).take_while(|(_, part)| {
-        allowance.takes(&part.snapshots, [part.snapshots(), part.logs()].iter().flatten().flatten())
+        allowance.admit(&part.snapshots, [part.snapshots(), part.logs()].iter().flatten().flatten())
     });
     let oldest_folder = folders.last().map(|(zxid, _)| zxid);
     remove_folders(dirs, SUPERSEDED_PREFIX, &mut outcome.removed, |folder, newer| match history {
-        // What is in such a folder is older than the snapshot that it is named after. Each has a snapshot at least.
+        // The files in such a folder are older than the snapshot in its name. Each folder has at least one
+        // snapshot.
         Duration::ZERO => newer >= kept || Some(folder.zxid) <= oldest_kept,
         _ => oldest_folder.is_none_or(|oldest| folder.zxid < oldest),
     })?;
@@ -309,8 +306,8 @@ struct HistoryAllowance {
 }
 
 impl HistoryAllowance {
-    /// Whether `files` are kept. They became history when `successor` was written.
-    fn takes<'a>(&mut self, successor: &Path, files: impl Iterator<Item = &'a NamedFile>) -> bool {
+    /// Whether `files` are kept, which uses up their bytes. They became history when `successor` was written.
+    fn admit<'a>(&mut self, successor: &Path, files: impl Iterator<Item = &'a NamedFile>) -> bool {
         let written = successor.metadata().and_then(|file| file.modified());
         let left = self.bytes.checked_sub(total_bytes(files));
         self.bytes = left.unwrap_or(0);
@@ -322,7 +319,7 @@ impl HistoryAllowance {
         let pairs = snapshots.array_windows().rev().filter(|[older, _]| older.zxid < needed);
         let kept = pairs.take(HISTORY_SNAPSHOTS_MAX).take_while(|[older, newer]| {
             let between = &logs[first_log_after(logs, older.zxid)..first_log_after(logs, newer.zxid)];
-            self.takes(&newer.path, between.iter().chain([older]))
+            self.admit(&newer.path, between.iter().chain([older]))
         });
         kept.last().map_or(needed, |[older, _]| older.zxid)
     }
@@ -437,7 +434,7 @@ mod tests {
         assert_eq!(purged_to(), (0x40, 0x41));
     }
 
-    /// Danger: each snapshot is read back, which takes the log's share of a volume's quota. Or files are
+    /// Danger: each snapshot is read back, which competes with the log for a volume's bandwidth. Or files are
     /// removed although fewer than three of the remaining snapshots were found whole.
     #[test]
     fn snapshots_are_read_only_when_a_removal_depends_on_them() {

@@ -1,6 +1,7 @@
 //! The compression formats of a snapshot file: none, gzip, and snappy in xerial framing (rows P27, P28).
 //!
-//! Chosen by the file's extension, as Apache does. The checksum in the file is over the plain bytes.
+//! The file's extension selects the format, as in Apache. The checksum in the file covers the uncompressed
+//! (*plain*) bytes.
 //!
 //! Xerial framing (Java's `SnappyOutputStream`): 8 bytes 82 'SNAPPY' 00, int version 1, int compatible 1, then blocks of
 //! int length and that many bytes of raw snappy, 32 KiB plain each. The header may come again between blocks.
@@ -12,10 +13,10 @@ use std::{
 };
 use zkfast_config::log_writes::SnapshotMethod;
 
-/// How the bytes of a snapshot lie in its file.
+/// The compression of a snapshot file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Compression {
-    /// As they are.
+    /// No compression.
     #[default]
     Plain,
     /// `.gz`
@@ -32,7 +33,7 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 const XERIAL_BLOCK_BYTES_MAX: usize = 64 << 20;
 
 impl Compression {
-    /// By the extension of the file name.
+    /// Detects the compression from the file name's extension.
     pub fn of(path: &Path) -> Self {
         match path.extension().and_then(|extension| extension.to_str()) {
             Some("gz") => Self::Gzip,
@@ -69,7 +70,7 @@ impl Compression {
         Ok(plain)
     }
 
-    /// By the first bytes of a file, whatever its name is.
+    /// Detects the compression from the first bytes of a file, whatever its name is.
     pub(crate) fn of_content(head: &[u8]) -> Self {
         [Self::Gzip, Self::Snappy].into_iter().find(|method| method.looks_valid(head)).unwrap_or_default()
     }
@@ -96,13 +97,11 @@ impl From<SnapshotMethod> for Compression {
     }
 }
 
-/// Unpacks what is read from it.
+/// A reader that decompresses its input.
+#[expect(missing_docs, reason = "the variants are those of `Compression`")]
 pub enum Unpacker<R> {
-    /// No compression.
     Plain(R),
-    /// A `.gz` file.
     Gzip(Box<MultiGzDecoder<R>>),
-    /// A `.snappy` file.
     Snappy(XerialReader<R>),
 }
 
@@ -162,13 +161,11 @@ impl<R: Read> XerialReader<R> {
     }
 }
 
-/// Packs what is written to it into `out`.
+/// A writer that compresses its output.
+#[expect(missing_docs, reason = "the variants are those of `Compression`")]
 pub enum Packer<W: Write> {
-    /// As it is.
     Plain(W),
-    /// gzip
     Gzip(Box<GzEncoder<W>>),
-    /// snappy in xerial framing
     Snappy(Box<XerialWriter<W>>),
 }
 
@@ -195,7 +192,7 @@ impl<W: Write> Packer<W> {
         }
     }
 
-    /// Writes what is still held back and returns what is below.
+    /// Writes the buffered bytes, and returns the underlying writer.
     pub fn finish(self) -> io::Result<W> {
         match self {
             Self::Plain(out) => Ok(out),
@@ -217,7 +214,7 @@ impl<W: Write> Packer<W> {
     }
 }
 
-/// Snappy in xerial framing.
+/// Writes snappy in xerial framing.
 pub struct XerialWriter<W: Write> {
     out: W,
     encoder: snap::raw::Encoder,

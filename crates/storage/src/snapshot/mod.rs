@@ -1,15 +1,18 @@
 //! Writes, verifies and loads snapshot files (rows P3, P5, P19-P29).
 //!
-//! Written on a helper thread, beside running traffic: the snapshot is a view pinned at one zxid, so the writer of the
-//! tree never waits for it. The bytes go out in bounded chunks, each made durable before the next, so that they never
-//! pile up in the page cache in front of the log. The file gets its name last, when it is complete and durable: a
-//! file named `snapshot.*` by us is whole (RaftKeeper 240: a half-written one was loaded after a kill).
+//! A helper thread writes a snapshot from a view that is pinned at one zxid, so the pipeline never waits for
+//! it. Each chunk is synced before the next, so dirty pages never delay the log's flushes. The file is
+//! renamed last, when it is complete and durable. So a `snapshot.*` of zkfast is always complete (RaftKeeper
+//! 240: a half-written one was loaded after a kill).
+//!
+//! A *seal* is Apache's checksum record, which follows the znodes and each optional trailer. *Plain* bytes
+//! are uncompressed.
 //!
 //! ```text
 //! file header, 16 bytes: magic "ZKSN", int version 2, long dbid -1
 //! snapshot: sessions, ACL map, nodes, "/"
 //! seal, 13 bytes: long Adler-32 of everything before, string "/"
-//! and from others perhaps: long zxid, int 2, long digest, seal; long last zxid, seal
+//! optional trailers: long zxid, int 2, long digest, seal; long last zxid, seal
 //! ```
 
 pub mod compression;
@@ -40,20 +43,27 @@ pub const SNAPSHOT_HEADER: [u8; 16] = *b"ZKSN\x00\x00\x00\x02\xff\xff\xff\xff\xf
 /// Bytes of a seal: checksum, length 1, '/'.
 pub const SEAL_BYTES: usize = 13;
 
+/// The end of a seal: the string "/" with its length.
+const SEAL_END: &[u8; 5] = b"\x00\x00\x00\x01/";
+
 /// Prefix of a file that is being written.
 const WRITING_PREFIX: &str = "writing-";
 
 /// Written bytes that may wait in the page cache. 4 MiB take a disk of 200 MB/s 20 ms.
 const SYNC_BYTES: u64 = 4 << 20;
 
+/// The longest pause of a paced snapshot after a sync.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+
 /// How a snapshot is written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SnapshotOptions {
     /// `snapshot.compression.method`.
     pub compression: Compression,
-    /// Leave the disk to the log half of the time, and nothing in the page cache. Not while nobody is served.
+    /// Leave the disk to the log half of the time, and drop the written pages from the page cache. Unset
+    /// while no clients are served.
     pub is_paced: bool,
-    /// Append the digest trailer (P25), as Apache's default `digest.enabled=true` wants it.
+    /// Append the digest trailer (P25), as Apache does with its default `digest.enabled=true`.
     pub has_digest: bool,
 }
 
@@ -62,7 +72,7 @@ pub struct SnapshotOptions {
 pub struct Written {
     /// Last transaction in it.
     pub zxid: Zxid,
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
     /// Plain bytes.
     pub bytes: u64,
@@ -87,8 +97,8 @@ type InBackground<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send));
 
 /// Writes `snapshot` as `snapshot.<zxid>`. Durable on return. Blocks: call it on a helper thread.
 ///
-/// `in_background` is offered the work until writes wait for the snapshot. The calling thread does the rest,
-/// because a thread cannot raise its priority again.
+/// `in_background` may write at a low priority until client writes have to wait for the snapshot. The calling
+/// thread writes the rest, because a thread cannot raise its priority again.
 ///
 /// # Errors
 /// [`SnapshotError`], also if the content does not match the running digest (P33). No file of that name
@@ -103,14 +113,14 @@ pub fn write(
     let zxid = snapshot.zxid();
     let name = format!("snapshot.{:x}{}", zxid.0, options.compression.suffix());
     let path = dirs.snapshots.join(&name);
-    // Two threads may write the same state at once: the pipeline's, and one that somebody asked for over HTTP.
+    // Two threads may write the same state at once: one for the pipeline, and one for an HTTP request.
     let thread = rustix::thread::gettid().as_raw_nonzero();
-    let writing = dirs.snapshots.join(format!("{WRITING_PREFIX}{name}.{thread}"));
+    let temporary = dirs.snapshots.join(format!("{WRITING_PREFIX}{name}.{thread}"));
     let mut action = "write";
     let attempt = || {
-        let bytes = put(snapshot, &writing, options, in_background.unwrap_or(&|_| {}))?;
+        let bytes = write_file(snapshot, &temporary, options, in_background.unwrap_or(&|_| {}))?;
         action = "rename";
-        fs::rename(&writing, &path)?;
+        fs::rename(&temporary, &path)?;
         action = "make durable the name of";
         sync_names(&dirs.snapshots)?;
         Ok(bytes)
@@ -118,19 +128,20 @@ pub fn write(
     match attempt() {
         Ok(bytes) => Ok(Written { zxid, path, bytes, elapsed: started.elapsed() }),
         Err(source) => {
-            let _ = fs::remove_file(&writing);
+            let _ = fs::remove_file(&temporary);
             Err(SnapshotError { action, path, source })
         }
     }
 }
 
-fn put(
+/// Writes and syncs the file. Returns its plain size.
+fn write_file(
     mut snapshot: SnapshotWriter,
     path: &Path,
     options: SnapshotOptions,
     in_background: InBackground<'_>,
 ) -> io::Result<u64> {
-    let mut out = Output::create(path, options)?;
+    let mut out = SnapshotOutput::create(path, options)?;
     let mut has_more = Ok(true);
     in_background(&mut || has_more = out.put_chunks(&mut snapshot, SnapshotWriter::is_hurried));
     if has_more? {
@@ -147,9 +158,7 @@ fn put(
         out.put(&digest.to_be_bytes())?;
         out.seal()?;
     }
-    let Output { packer, bytes, .. } = out;
-    packer.finish()?.sync_all()?;
-    Ok(bytes)
+    out.finish()
 }
 
 /// The error of a reader that the server has cancelled.
@@ -166,18 +175,18 @@ pub fn verify_content(snapshot: &SnapshotWriter) -> io::Result<()> {
     }
 }
 
-struct Output {
+struct SnapshotOutput {
     path: PathBuf,
     packer: Packer<File>,
     sum: Adler32,
     bytes: u64,
     unsynced_bytes: u64,
     is_paced: bool,
-    /// Writes wait for this snapshot.
+    /// Client writes are waiting for this snapshot, so it does not pause.
     is_hurried: bool,
 }
 
-impl Output {
+impl SnapshotOutput {
     /// Creates the file and writes the header.
     fn create(path: &Path, options: SnapshotOptions) -> io::Result<Self> {
         let packer = Packer::new(options.compression, create_anew(path)?)?;
@@ -217,7 +226,7 @@ impl Output {
         self.unsynced_bytes += bytes.len() as u64;
         if self.unsynced_bytes >= SYNC_BYTES {
             self.unsynced_bytes = 0;
-            // The last bytes have fitted only if some room is left.
+            // On a tmpfs, fail before the container runs out of memory.
             require_snapshot_memory(&self.path)?;
             let started = Instant::now();
             self.packer.inner().sync_data()?;
@@ -227,7 +236,7 @@ impl Output {
                 let _ = rustix::fs::fadvise(self.packer.inner(), 0, None, rustix::fs::Advice::DontNeed);
             }
             if self.is_paced && !self.is_hurried {
-                std::thread::sleep(started.elapsed().min(Duration::from_millis(200)));
+                std::thread::sleep(started.elapsed().min(PAUSE_MAX));
             }
         }
         Ok(())
@@ -235,6 +244,12 @@ impl Output {
 
     fn seal(&mut self) -> io::Result<()> {
         self.put(&seal_of(&self.sum))
+    }
+
+    /// Syncs the file. Returns its plain size.
+    fn finish(self) -> io::Result<u64> {
+        self.packer.finish()?.sync_all()?;
+        Ok(self.bytes)
     }
 }
 
@@ -251,99 +266,84 @@ pub fn sealed(mut body: Vec<u8>) -> Vec<u8> {
 pub(crate) fn seal_of(sum: &Adler32) -> [u8; SEAL_BYTES] {
     let mut seal = [0; SEAL_BYTES];
     seal[..8].copy_from_slice(&u64::from(sum.finish()).to_be_bytes());
-    seal[8..].copy_from_slice(b"\x00\x00\x00\x01/");
+    seal[8..].copy_from_slice(SEAL_END);
     seal
 }
 
-/// A snapshot that comes from another server, as the bare snapshot of row Q54: it is written as it comes and gets its name
-/// only when everything that it replaces is gone. Dropped before that, its file is removed.
+/// A snapshot that another server is sending, without header and seal (Q54). It is written as it arrives,
+/// under a temporary name. If it is dropped before [`StoredSnapshot::adopt`], its file is removed.
 pub struct IncomingSnapshot {
-    output: Output,
-    writing: Writing,
+    output: SnapshotOutput,
+    temporary: TemporaryFile,
 }
 
-/// A foreign snapshot that is complete and durable under its temporary name.
+/// A received snapshot that is complete and durable under its temporary name.
 #[derive(Debug)]
 pub struct StoredSnapshot {
-    writing: Writing,
+    temporary: TemporaryFile,
     /// Plain bytes of the file.
     pub bytes: u64,
 }
 
 /// A temporary file, removed on drop unless it was renamed.
 #[derive(Debug)]
-struct Writing {
+struct TemporaryFile {
     path: PathBuf,
     zxid: Zxid,
 }
 
-impl Drop for Writing {
+impl Drop for TemporaryFile {
     fn drop(&mut self) {
-        // It may have its final name; and what is left lying is removed at the next start.
+        // This fails if the file was renamed. After any other failure, the next start removes the file.
         let _ = fs::remove_file(&self.path);
     }
 }
 
 impl IncomingSnapshot {
-    /// Begins a file for a snapshot of the state at `zxid`; `attempt` tells it from other attempts.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Begins a file for a snapshot of the state at `zxid`; `attempt` makes its temporary name unique.
     pub fn begin(dirs: &DataDirs, zxid: Zxid, attempt: u64) -> io::Result<Self> {
         let path = dirs.snapshots.join(format!("{WRITING_PREFIX}snapshot.{:x}.{attempt}", zxid.0));
-        let output = Output::create(&path, SnapshotOptions::default())?;
-        Ok(Self { output, writing: Writing { path, zxid } })
+        let output = SnapshotOutput::create(&path, SnapshotOptions::default())?;
+        Ok(Self { output, temporary: TemporaryFile { path, zxid } })
     }
 
-    /// Adds the next bytes of the snapshot.
-    ///
-    /// # Errors
-    /// What the system says; the snapshot is of no use then.
+    /// Adds the next bytes of the snapshot. After an error, the snapshot is unusable.
     pub fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.output.put(bytes)
     }
 
     /// Ends the file and makes it durable.
-    ///
-    /// # Errors
-    /// What the system says.
     pub fn finish(mut self) -> io::Result<StoredSnapshot> {
         self.output.seal()?;
-        let bytes = self.output.bytes;
-        self.output.packer.finish()?.sync_all()?;
-        Ok(StoredSnapshot { writing: self.writing, bytes })
+        Ok(StoredSnapshot { bytes: self.output.finish()?, temporary: self.temporary })
     }
 }
 
 impl StoredSnapshot {
     /// Reads the snapshot back into a tree, its checksum verified.
-    ///
-    /// # Errors
-    /// [`InvalidSnapshot`].
     pub fn load(&self, config: TreeConfig) -> Result<Tree, InvalidSnapshot> {
-        self.open()?.load(config, self.writing.zxid)
+        self.open()?.load(config, self.temporary.zxid)
     }
 
     /// The file under its temporary name.
     pub fn path(&self) -> &Path {
-        &self.writing.path
+        &self.temporary.path
     }
 
     /// Maps the file, its checksum verified.
     pub fn open(&self) -> Result<SnapshotFile, InvalidSnapshot> {
-        SnapshotFile::open_as(&self.writing.path, Compression::Plain)
+        SnapshotFile::open_as(&self.temporary.path, Compression::Plain)
     }
 
-    /// Gives it its name, durably. The log must have been cut after its zxid before (ZOOKEEPER-2872, 3642).
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Renames the file to `snapshot.<zxid>`, durably. The log must already be truncated after that zxid
+    /// (ZOOKEEPER-2872, 3642).
     pub fn adopt(self, dirs: &DataDirs) -> io::Result<PathBuf> {
-        let path = dirs.snapshots.join(format!("snapshot.{:x}", self.writing.zxid.0));
-        fs::rename(&self.writing.path, &path)?;
-        // A compressed one of the same zxid may be of another history, and recovery would take it first.
+        let path = dirs.snapshots.join(format!("snapshot.{:x}", self.temporary.zxid.0));
+        fs::rename(&self.temporary.path, &path)?;
+        // A compressed snapshot of the same zxid may belong to another history, and recovery would take it
+        // first.
         for other in
-            dirs.snapshots()?.iter().filter(|other| other.zxid == self.writing.zxid && other.path != path)
+            dirs.snapshots()?.iter().filter(|other| other.zxid == self.temporary.zxid && other.path != path)
         {
             fs::remove_file(&other.path)?;
         }
@@ -355,7 +355,7 @@ impl StoredSnapshot {
 /// Removes every snapshot of a state above `zxid`, valid or not, durably (ZOOKEEPER-1549). Returns how many.
 ///
 /// # Errors
-/// What the system says: then some are still there, and the history must not be called cut.
+/// After an error, some snapshots remain, so the truncation must not be reported as done.
 pub fn remove_above(dirs: &DataDirs, zxid: Zxid) -> io::Result<usize> {
     let mut removed = 0;
     for snapshot in dirs.snapshots()?.into_iter().rev().filter(|snapshot| snapshot.zxid > zxid) {
@@ -366,27 +366,26 @@ pub fn remove_above(dirs: &DataDirs, zxid: Zxid) -> io::Result<usize> {
     Ok(removed)
 }
 
-/// Removes every snapshot and every log but the snapshot at `zxid`, durably: what a snapshot of another server took the
-/// place of is no part of the history that it begins.
+/// Durably removes every log, and every snapshot except the one at `zxid`. A snapshot from another server
+/// begins a new history, to which the older files do not belong.
 ///
-/// The worked failure: 1. A learner with 1:1 to 1:5 takes a snapshot of 3:4 and logs 3:5 after it. 2. It snapshots,
-/// restarts, and reads its logs from its oldest snapshot on, to know what it can tell to others: 1:1 to 1:5, then 3:5,
-/// with no gap within an epoch. 3. It is elected and sends a learner that ends at 1:5 the rest, from 3:5. Four
-/// transactions are lost there for ever (ZOOKEEPER-3642, 4925).
+/// The worked failure: 1. A learner with 1:1 to 1:5 takes a snapshot of 3:4 and logs 3:5 after it. 2. It
+/// snapshots, restarts, and reads its logs from its oldest snapshot on, to find what it can send to learners:
+/// 1:1 to 1:5, then 3:5, with no gap within an epoch. 3. It is elected and sends a learner that ends at 1:5
+/// the rest, from 3:5. Four transactions are lost there for ever (ZOOKEEPER-3642, 4925).
 ///
 /// # Errors
-/// What the system says: then some are still there, and the history must not be told.
+/// After an error, some files remain, and their history must not be sent to learners.
 pub fn remove_superseded(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
     supersede(dirs, zxid, |path| fs::remove_file(path))
 }
 
-/// With which the name of a folder of superseded files begins; the snapshot's zxid follows, in hex. Nobody reads in there.
+/// The name prefix of a folder of superseded files. The snapshot's zxid follows, in hex. Recovery never reads
+/// such a folder.
 pub(crate) const SUPERSEDED_PREFIX: &str = "superseded-";
 
-/// The same for an operator who counts on old files, as Apache keeps them: they are moved into a folder beside the new ones.
-///
-/// # Errors
-/// As [`remove_superseded`].
+/// Like [`remove_superseded`], but moves the files into a folder beside the new ones. That suits an operator
+/// who relies on old files, which Apache keeps.
 pub fn set_superseded_aside(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
     supersede(dirs, zxid, |path| {
         let folder = path.with_file_name(format!("{SUPERSEDED_PREFIX}{:x}", zxid.0));
@@ -405,24 +404,24 @@ pub fn set_superseded_aside(dirs: &DataDirs, zxid: Zxid) -> io::Result<()> {
     })
 }
 
-fn supersede(dirs: &DataDirs, zxid: Zxid, take_away: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
-    let take_away = |path: &Path| match take_away(path) {
-        // A purge may be removing the same.
+fn supersede(dirs: &DataDirs, zxid: Zxid, remove: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    let remove = |path: &Path| match remove(path) {
+        // A purge may have removed the file meanwhile.
         Err(error) if error.kind() == io::ErrorKind::NotFound && !path.exists() => Ok(()),
         outcome => outcome,
     };
     // Remove snapshots first: a log with no snapshot before it is never sent to learners.
     for snapshot in dirs.snapshots()?.into_iter().filter(|snapshot| snapshot.zxid != zxid) {
-        take_away(&snapshot.path)?;
+        remove(&snapshot.path)?;
     }
     sync_names(&dirs.snapshots)?;
     for log in dirs.logs()?.into_iter().rev() {
-        take_away(&log.path)?;
+        remove(&log.path)?;
     }
     sync_names(&dirs.logs)
 }
 
-/// Removes what a killed process was writing.
+/// Removes the temporary snapshot files that a killed process has left.
 pub(crate) fn remove_unfinished(dirs: &DataDirs) -> io::Result<()> {
     for entry in fs::read_dir(&dirs.snapshots)? {
         let entry = entry?;
@@ -435,21 +434,18 @@ pub(crate) fn remove_unfinished(dirs: &DataDirs) -> io::Result<()> {
     Ok(())
 }
 
-/// A snapshot on its way to the caller that asked for it: its plain bytes, and after them the last zxid (P26), which tells Apache's server and this
-/// one what it is when its name is lost.
+/// Reads a snapshot file for a download: its plain bytes, and then a trailer with its last zxid (P26). With
+/// that trailer, Apache and zkfast can restore the file under any name.
 pub struct Export {
     file: Unpacker<File>,
     sum: Adler32,
     zxid: Option<Zxid>,
-    /// All that will come, bytes.
+    /// The total size of the download.
     pub bytes: u64,
 }
 
 impl Export {
-    /// Of a snapshot that was written here.
-    ///
-    /// # Errors
-    /// What the system says.
+    /// Opens a snapshot that this server has written.
     pub fn open(written: &Written) -> io::Result<Self> {
         let file = Compression::of(&written.path).unpacker(File::open(&written.path)?);
         let bytes = written.bytes + (size_of::<Zxid>() + SEAL_BYTES) as u64;
@@ -457,15 +453,12 @@ impl Export {
     }
 
     /// The next bytes; none at the end. Blocks.
-    ///
-    /// # Errors
-    /// What the system says.
     pub fn next_chunk(&mut self) -> io::Result<Vec<u8>> {
         let mut chunk = Vec::with_capacity(EXPORT_BYTES);
         self.fill(&mut chunk).map(|()| chunk)
     }
 
-    /// The same into an empty buffer.
+    /// Like [`Self::next_chunk`], but into an empty buffer.
     pub fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
         Read::by_ref(&mut self.file).take(EXPORT_BYTES as u64).read_to_end(chunk)?;
         if !chunk.is_empty() {
@@ -479,7 +472,7 @@ impl Export {
     }
 }
 
-/// The bytes of a snapshot file, made from a snapshot without touching the disk.
+/// The bytes of a snapshot file, generated from a view of the tree without touching the disk.
 pub struct SnapshotStream {
     snapshot: Option<SnapshotWriter>,
     sum: Option<Adler32>,
@@ -517,24 +510,20 @@ const EXPORT_BYTES: usize = 256 << 10;
 
 /// Why a file is not a snapshot to start from.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum InvalidSnapshot {
     /// It cannot be read or unpacked.
     #[error("it cannot be read: {0}")]
     Io(#[from] io::Error),
-    /// It fails the quick test (P27), as a file does that was cut short.
+    /// It fails Apache's quick test (P27), as a truncated file does.
     #[error("it has no end mark: cut short, or never finished")]
     Unfinished,
     /// It does not begin with a snapshot's header.
     #[error("its first bytes are not ZKSN")]
     Magic,
-    /// A checksum does not match.
+    /// The checksum `found` in the file differs from the one `computed` from its bytes.
     #[error("its checksum is {found:#x}, its bytes have {computed:#x}")]
-    Checksum {
-        /// In the file.
-        found: u64,
-        /// Of the bytes.
-        computed: u64,
-    },
+    Checksum { found: u64, computed: u64 },
     /// The snapshot does not parse.
     #[error("{0}")]
     Content(#[from] SnapshotDecodeError),
@@ -548,10 +537,10 @@ pub enum InvalidSnapshot {
 
 /// A whole snapshot file as plain bytes, its checksum verified.
 pub struct SnapshotFile {
-    plain: Plain,
+    plain: PlainBytes,
 }
 
-enum Plain {
+enum PlainBytes {
     Mapped(FileMap),
     Unpacked(Vec<u8>),
 }
@@ -559,7 +548,7 @@ enum Plain {
 /// A compressed snapshot with more plain bytes than this is unpacked into a file.
 const UNPACKED_BYTES_MAX: u64 = 8 << 20;
 
-impl Plain {
+impl PlainBytes {
     /// A large snapshot goes into a nameless file beside `path`, whose pages the kernel can drop: in memory it would double what
     /// the tree needs. Where that directory takes no such file, it is unpacked in memory.
     fn unpack(compression: Compression, packed: &[u8], path: &Path) -> io::Result<Self> {
@@ -579,14 +568,11 @@ impl Plain {
 
 impl SnapshotFile {
     /// Opens, unpacks and verifies a snapshot.
-    ///
-    /// # Errors
-    /// [`InvalidSnapshot`].
     pub fn open(path: &Path) -> Result<Self, InvalidSnapshot> {
         Self::open_as(path, Compression::of(path))
     }
 
-    /// The same for a file whose name does not say how it is compressed.
+    /// Like [`Self::open`], but detects the compression from the content instead of the name.
     pub fn open_nameless(path: &Path) -> Result<Self, InvalidSnapshot> {
         Self::open_as(path, Compression::of_content(&FileMap::open(path)?))
     }
@@ -616,18 +602,18 @@ impl SnapshotFile {
             return Err(InvalidSnapshot::Unfinished);
         }
         let plain = match compression {
-            Compression::Plain => Plain::Mapped(file),
-            packed => Plain::unpack(packed, &file, path)?,
+            Compression::Plain => PlainBytes::Mapped(file),
+            packed => PlainBytes::unpack(packed, &file, path)?,
         };
         Self::verified(plain)
     }
 
     /// Verifies plain bytes that are in memory.
     pub fn of_bytes(bytes: Vec<u8>) -> Result<Self, InvalidSnapshot> {
-        Self::verified(Plain::Unpacked(bytes))
+        Self::verified(PlainBytes::Unpacked(bytes))
     }
 
-    fn verified(plain: Plain) -> Result<Self, InvalidSnapshot> {
+    fn verified(plain: PlainBytes) -> Result<Self, InvalidSnapshot> {
         let snapshot = Self { plain };
         let bytes = snapshot.bytes();
         // P5: version and dbid are not verified.
@@ -642,8 +628,8 @@ impl SnapshotFile {
 
     fn bytes(&self) -> &[u8] {
         match &self.plain {
-            Plain::Mapped(map) => map,
-            Plain::Unpacked(bytes) => bytes,
+            PlainBytes::Mapped(map) => map,
+            PlainBytes::Unpacked(bytes) => bytes,
         }
     }
 
@@ -657,15 +643,12 @@ impl SnapshotFile {
         self.bytes().len()
     }
 
-    /// Never: a valid snapshot has a header and a root.
+    /// Always false, because a valid snapshot has a header and a root.
     pub fn is_empty(&self) -> bool {
         self.bytes().is_empty()
     }
 
     /// Builds the tree. `zxid` comes from the file's name.
-    ///
-    /// # Errors
-    /// [`InvalidSnapshot::Content`], [`InvalidSnapshot::Seal`], [`InvalidSnapshot::Checksum`].
     pub fn load(&self, config: TreeConfig, zxid: Zxid) -> Result<Tree, InvalidSnapshot> {
         self.load_as(config, Some(zxid))
     }
@@ -673,7 +656,7 @@ impl SnapshotFile {
     /// Builds the tree from a file whose name is lost, taking the zxid from its trailers (P25, P26).
     ///
     /// # Errors
-    /// As [`load`](Self::load), and [`InvalidSnapshot::Nameless`].
+    /// [`InvalidSnapshot::Nameless`] if the file has no trailer.
     pub fn load_nameless(&self, config: TreeConfig) -> Result<Tree, InvalidSnapshot> {
         self.load_as(config, None)
     }
@@ -724,10 +707,11 @@ fn load_body<'a>(config: TreeConfig, body: &'a [u8]) -> Result<(Tree, usize), Sn
 /// Zxid, version and digest.
 const DIGEST_BYTES: usize = 8 + 4 + 8;
 
-/// The digest after the nodes' seal, if there is one (P25): zxid, version, digest. After it comes a seal of its own,
-/// which tells it from the last zxid that may stand there instead (P26). Version 1 had a string, and is not compared.
+/// Parses the digest trailer (P25), if `bytes` begin with one: zxid, version, digest. The position of its
+/// seal distinguishes it from a trailer with the last zxid (P26). Version 1 had a string, and is not
+/// compared.
 pub(crate) fn digest_trailer(bytes: &[u8]) -> Option<(Zxid, i32, i64)> {
-    if !bytes.get(DIGEST_BYTES..DIGEST_BYTES + SEAL_BYTES)?.ends_with(b"\x00\x00\x00\x01/") {
+    if !bytes.get(DIGEST_BYTES..DIGEST_BYTES + SEAL_BYTES)?.ends_with(SEAL_END) {
         return None;
     }
     let zxid = i64::from_be_bytes(*bytes.first_chunk()?);
@@ -735,13 +719,14 @@ pub(crate) fn digest_trailer(bytes: &[u8]) -> Option<(Zxid, i32, i64)> {
     Some((Zxid(zxid), version, i64::from_be_bytes(*bytes[12..].first_chunk()?)))
 }
 
-/// The last zxid (P26) among what follows the nodes' seal, if it is there.
+/// Parses the trailer with the last zxid (P26), if there is one. `bytes` begin after the znodes' seal.
 pub(crate) fn last_zxid_trailer(bytes: &[u8]) -> Option<Zxid> {
     let rest = bytes.get(digest_trailer(bytes).map_or(0, |_| DIGEST_BYTES + SEAL_BYTES)..)?;
     rest.first_chunk().map(|zxid| Zxid(i64::from_be_bytes(*zxid)))
 }
 
-/// Whether `bytes` begin with a seal whose checksum continues to that of the verified last seal. This saves a pass over the file.
+/// Whether `bytes` begin with a valid inner seal: its checksum, continued over the remaining bytes, gives the
+/// last seal, which is already verified. This saves a second pass over the file.
 fn leads_to_last_seal(bytes: &[u8]) -> bool {
     let Some((sealed @ [_, _, _, _, a, b, c, d, ..], last)) = bytes.split_last_chunk() else { return false };
     let mut sum = Adler32::from_checksum(u32::from_be_bytes([*a, *b, *c, *d]));
@@ -757,7 +742,7 @@ fn check_seal(bytes: &[u8], at: usize) -> Result<(), InvalidSnapshot> {
 
 /// Checks the end mark of a seal, and that it holds the checksum `computed`.
 pub(crate) fn compare_seal(seal: &[u8], computed: u32) -> Result<(), InvalidSnapshot> {
-    if seal[8..] != *b"\x00\x00\x00\x01/" {
+    if seal[8..] != *SEAL_END {
         return Err(InvalidSnapshot::Seal);
     }
     let found = u64::from_be_bytes(*seal.first_chunk().expect("13 bytes"));

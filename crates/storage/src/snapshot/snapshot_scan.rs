@@ -1,6 +1,9 @@
 //! Reads a snapshot from front to back without building a tree (rows P19-P26).
 //!
-//! The checksum is at the end, so the delivered entries are verified only when the scan returns.
+//! The znodes are followed by a *seal*: Apache's 13-byte checksum record, which holds the Adler-32 of all
+//! earlier bytes and the string "/". Up to two *trailers* may follow, with the digest and the last zxid, and
+//! each ends with another seal. So the entries are verified only when the scan returns. *Plain* bytes are
+//! uncompressed.
 //!
 //! [`scan`] holds all ACLs, which can take more memory than the tree does. A server has no room for that, so
 //! the other functions hold only one ACL or znode at a time.
@@ -25,13 +28,14 @@ use std::{
 use zkfast_tree::{TreeCounts, owned::Owner};
 use zkfast_wire::{Acl, DecodeError, Decoder, Id, Perms, SessionId, StatPersisted, Zxid, jute::Reason};
 
-/// The number of the open ACL, which is in no map.
+/// The ACL number that stands for `world:anyone` with all permissions. The snapshot's ACL map has no entry
+/// for it.
 const OPEN_ACL: i64 = -1;
 
-/// More than the two trailers take.
+/// An upper bound for the size of both trailers.
 const TRAILER_BYTES_MAX: u64 = 1024;
 
-/// One read of [`is_whole_uncached`].
+/// The size of one read in [`is_whole_paced`].
 const PIECE_BYTES: usize = 256 << 10;
 
 /// An entry of a snapshot, in file order: sessions, then znodes, each after its parent.
@@ -54,7 +58,7 @@ enum RawEntry<'a> {
         timeout_ms: i32,
     },
     Acl(i64, &'a [Acl<'static>]),
-    /// The field `acl` is empty.
+    /// A znode and the number of its ACL. The znode's field `acl` is still empty.
     Node(StoredNode<'a>, i64),
 }
 
@@ -79,18 +83,19 @@ pub struct SnapshotFacts {
     pub sessions: u64,
     /// The number of znodes.
     pub znodes: u64,
-    /// The newest transaction that left a trace in it. Apache writes snapshots while it applies transactions, so this may be
-    /// later than the zxid in the name.
+    /// The highest zxid in its stats and trailers. Apache applies transactions while it writes a snapshot, so
+    /// this may be later than the zxid in the file's name.
     pub newest: Zxid,
 }
 
-/// The plain bytes of a file, which is unpacked by its content.
+/// Returns a reader of the plain bytes of `file`. Detects the compression from the content.
 pub fn plain<R: Read>(file: R) -> io::Result<Unpacker<BufReader<R>>> {
     let mut file = BufReader::new(file);
     Ok(Compression::of_content(file.fill_buf()?).unpacker(file))
 }
 
-/// Whether a file has the checksum of a whole snapshot. A compressed one is not held in memory for that.
+/// Whether a snapshot file is complete and has a valid checksum. A compressed file is verified as a stream,
+/// in little memory.
 pub fn is_whole(path: &Path) -> bool {
     match Compression::of(path) {
         Compression::Plain => SnapshotFile::open(path).is_ok(),
@@ -98,13 +103,14 @@ pub fn is_whole(path: &Path) -> bool {
     }
 }
 
-/// As [`is_whole`], beside a busy log: read-ahead would delay its flushes, and fresh pages for the whole file would cost a third of
-/// a snapshot's CPU time.
+/// Like [`is_whole`], but without readahead and without filling the page cache. Readahead would delay the
+/// flushes of a busy log, and fresh pages for the whole file would cost a third of a snapshot's CPU time.
 pub(crate) fn is_whole_uncached(path: &Path) -> bool {
     is_whole_paced(path, &mut |_| true)
 }
 
-/// Whether this is a plain snapshot of at least `bytes_min` bytes that ends with a seal. Reads only that.
+/// A quick test: whether the file is uncompressed, has at least `bytes_min` bytes, and ends with a seal.
+/// Reads only the seal, and does not verify its checksum.
 pub(crate) fn looks_whole(path: &Path, bytes_min: u64) -> bool {
     let has_seal = || {
         let (file, mut seal) = (File::open(path).ok()?, [0; SEAL_BYTES]);
@@ -115,9 +121,10 @@ pub(crate) fn looks_whole(path: &Path, bytes_min: u64) -> bool {
     Compression::of(path) == Compression::Plain && has_seal() == Some(true)
 }
 
-/// As [`is_whole_uncached`]. Calls `pace` with the bytes of each read, and returns false if that does.
+/// Like [`is_whole_uncached`], but calls `pace` with the size of each read. If `pace` returns false, the
+/// check ends and returns false.
 pub(crate) fn is_whole_paced(path: &Path, pace: &mut dyn FnMut(usize) -> bool) -> bool {
-    let mut is_sealed = || {
+    let mut has_valid_checksum = || {
         let mut file = File::open(path).ok()?;
         let end = file.metadata().ok()?.len().checked_sub(SEAL_BYTES as u64)?;
         let (mut buffer, mut sum) = (vec![0; PIECE_BYTES], Adler32::new());
@@ -134,7 +141,11 @@ pub(crate) fn is_whole_paced(path: &Path, pace: &mut dyn FnMut(usize) -> bool) -
         file.read_exact(seal).ok()?;
         Some(end >= SNAPSHOT_HEADER.len() as u64 && compare_seal(seal, sum.finish()).is_ok())
     };
-    if Compression::of(path) == Compression::Plain { is_sealed() == Some(true) } else { is_whole(path) }
+    if Compression::of(path) == Compression::Plain {
+        has_valid_checksum() == Some(true)
+    } else {
+        is_whole(path)
+    }
 }
 
 /// The memory that the tree of a snapshot file would take, as [`zkfast_tree::Tree::memory_bytes`] estimates it. `None` if the file
@@ -147,6 +158,7 @@ pub fn tree_bytes(path: &Path) -> Option<u64> {
         }
         if let RawEntry::Node(StoredNode { path, data, stat, .. }, _) = entry {
             let owner = Owner::decode(stat.ephemeral_owner, true);
+            // The path of an ephemeral, container or TTL znode counts twice.
             let is_owned = u64::from(owner != Owner::Nobody);
             counts.owned += is_owned;
             counts.ephemerals += u64::from(matches!(owner, Owner::Session(_)));
@@ -183,7 +195,7 @@ pub fn scan_znode(
 /// Reads the file up to its first znode. The result is empty if no ACL has this number.
 fn find_acl(file: &Path, wanted: i64) -> Result<Arc<[Acl<'static>]>, InvalidSnapshot> {
     let mut found = Arc::default();
-    Input::new(plain(File::open(file)?)?).sessions_and_acls::<InvalidSnapshot>(|entry| {
+    JuteStream::new(plain(File::open(file)?)?).sessions_and_acls::<InvalidSnapshot>(|entry| {
         if let RawEntry::Acl(number, acl) = entry
             && number == wanted
         {
@@ -224,12 +236,13 @@ fn scan_raw<E: From<InvalidSnapshot>>(
     plain: impl Read,
     mut visit: impl FnMut(RawEntry<'_>) -> Result<(), E>,
 ) -> Result<SnapshotFacts, E> {
-    let mut input = Input::new(plain);
+    let mut input = JuteStream::new(plain);
     let sessions = input.sessions_and_acls(&mut visit)?;
     let mut facts = SnapshotFacts { sessions, ..SnapshotFacts::default() };
     let (mut path, mut data) = (Vec::new(), Vec::new());
     loop {
         input.buffer("a path", &mut path)?;
+        // The path "/" ends the list. The root's path is the empty string.
         if path == b"/" {
             break;
         }
@@ -246,39 +259,43 @@ fn scan_raw<E: From<InvalidSnapshot>>(
         visit(RawEntry::Node(StoredNode { path: &path, data, acl: Arc::default(), stat }, acl_number))?;
     }
     let trailers = input.finish()?;
-    let stated = digest_trailer(&trailers).map(|(zxid, ..)| zxid).max(last_zxid_trailer(&trailers));
-    Ok(SnapshotFacts { bytes: input.offset, newest: facts.newest.max(stated.unwrap_or_default()), ..facts })
+    let trailer_zxid = digest_trailer(&trailers).map(|(zxid, ..)| zxid).max(last_zxid_trailer(&trailers));
+    Ok(SnapshotFacts {
+        bytes: input.offset,
+        newest: facts.newest.max(trailer_zxid.unwrap_or_default()),
+        ..facts
+    })
 }
 
 /// Jute fields from a stream, and their running checksum.
-struct Input<R> {
+struct JuteStream<R> {
     bytes: BufReader<R>,
     sum: Adler32,
     offset: u64,
 }
 
-fn unreadable(error: io::Error) -> InvalidSnapshot {
+fn read_error(error: io::Error) -> InvalidSnapshot {
     if error.kind() == io::ErrorKind::UnexpectedEof { InvalidSnapshot::Unfinished } else { error.into() }
 }
 
-impl<R: Read> Input<R> {
+impl<R: Read> JuteStream<R> {
     fn new(plain: R) -> Self {
         Self { bytes: BufReader::with_capacity(64 << 10, plain), sum: Adler32::new(), offset: 0 }
     }
 
-    fn count(&mut self, bytes: &[u8]) {
+    fn add_to_checksum(&mut self, bytes: &[u8]) {
         self.sum.write(bytes);
         self.offset += bytes.len() as u64;
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], InvalidSnapshot> {
         let mut bytes = [0; N];
-        self.bytes.read_exact(&mut bytes).map_err(unreadable)?;
-        self.count(&bytes);
+        self.bytes.read_exact(&mut bytes).map_err(read_error)?;
+        self.add_to_checksum(&bytes);
         Ok(bytes)
     }
 
-    /// `None` for null.
+    /// Reads a length or a count. `None` for -1, which is Jute's null.
     fn length(&mut self, expected: &'static str) -> Result<Option<u64>, InvalidSnapshot> {
         let offset = self.offset as usize;
         match i32::from_be_bytes(self.array()?) {
@@ -290,7 +307,8 @@ impl<R: Read> Input<R> {
         }
     }
 
-    /// `out` grows with the bytes that are there, not with the length that is claimed.
+    /// Reads a Jute buffer into `out`. The length field is not trusted: `out` grows only with the bytes that
+    /// arrive.
     fn buffer<'a>(
         &mut self,
         expected: &'static str,
@@ -298,10 +316,10 @@ impl<R: Read> Input<R> {
     ) -> Result<Option<&'a [u8]>, InvalidSnapshot> {
         out.clear();
         let Some(length) = self.length(expected)? else { return Ok(None) };
-        if (self.bytes.by_ref().take(length).read_to_end(out).map_err(unreadable)? as u64) < length {
+        if (self.bytes.by_ref().take(length).read_to_end(out).map_err(read_error)? as u64) < length {
             return Err(InvalidSnapshot::Unfinished);
         }
-        self.count(out);
+        self.add_to_checksum(out);
         Ok(Some(out))
     }
 
@@ -336,18 +354,18 @@ impl<R: Read> Input<R> {
         Ok(sessions)
     }
 
-    /// Checks the seal after the nodes and the last one, and returns all that follows the first.
+    /// Verifies the checksum after the znodes, and the one at the end of the file. Returns the trailers.
     fn finish(&mut self) -> Result<Vec<u8>, InvalidSnapshot> {
         let computed = self.sum.finish();
         compare_seal(&self.array::<SEAL_BYTES>()?, computed)?;
         let mut trailers = Vec::new();
-        self.bytes.by_ref().take(TRAILER_BYTES_MAX).read_to_end(&mut trailers).map_err(unreadable)?;
+        self.bytes.by_ref().take(TRAILER_BYTES_MAX).read_to_end(&mut trailers).map_err(read_error)?;
         if !trailers.is_empty() {
-            let (sealed, last) =
+            let (covered, last_seal) =
                 trailers.split_last_chunk::<SEAL_BYTES>().ok_or(InvalidSnapshot::Unfinished)?;
-            self.count(sealed);
-            compare_seal(last, self.sum.finish())?;
-            self.count(last);
+            self.add_to_checksum(covered);
+            compare_seal(last_seal, self.sum.finish())?;
+            self.add_to_checksum(last_seal);
         }
         Ok(trailers)
     }

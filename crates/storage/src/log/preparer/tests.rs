@@ -121,7 +121,7 @@ fn a_segment_grows_only_where_there_is_room_behind_the_next_one() {
         assert_eq!(shared.may_grow(), has_free_space, "{free_bytes} left");
         assert!(!shared.space_is_low());
         // A segment that must not grow gets the next one with all its zeros, and soon.
-        shared.want();
+        shared.request_segment();
         let segment = prepared(&mut preparer, now);
         assert_eq!(segment.zeroed_bytes == segment.reserved_bytes, !has_free_space);
         assert!(preparer.serve(name(segment.sequence, 0)));
@@ -163,7 +163,7 @@ fn a_wanted_segment_does_not_wait_for_long_batches() {
         preparer(&Disk { has_journal: false, ..Disk::new(u64::MAX) }, SEGMENT_BYTES_MIN);
     preparer.step(Instant::now());
     shared.note_length(BatchLength::Long);
-    shared.want();
+    shared.request_segment();
     preparer.step(Instant::now());
     assert!(matches!(shared.answer(), Some(Answer::Prepared(_))));
 }

@@ -1,4 +1,5 @@
-//! The log's write buffers: the half of the window that is being filled, and the halves that are free.
+//! The log's two write buffers. Each is a [`Half`]: records are appended to one while the other is being
+//! written. A record that is too large for them gets an oversized buffer for one batch.
 
 use crate::log::window::Half;
 use zkfast_wire::Zxid;
@@ -24,15 +25,15 @@ pub(super) struct WriteBatch {
 #[derive(Debug)]
 pub(super) struct LogBuffers {
     /// New records are appended here.
-    filling: Half,
+    pub(super) filling: Half,
     /// The other half, unless it is in flight.
     spare: Option<Half>,
     /// Standard halves that oversized ones have replaced for one batch.
     parked: Vec<Half>,
     /// The size of a standard half.
-    half_bytes: usize,
-    /// The records that end in the filling half.
-    pending: RecordRun,
+    pub(super) half_bytes: usize,
+    /// The records in the filling half that wait for the next write.
+    pub(super) pending: RecordRun,
 }
 
 impl LogBuffers {
@@ -40,21 +41,6 @@ impl LogBuffers {
         let half_bytes = filling.memory().len().min(spare.memory().len());
         filling.begin_file();
         Self { filling, spare: Some(spare), parked: Vec::new(), half_bytes, pending: RecordRun::default() }
-    }
-
-    #[inline]
-    pub(super) fn filling(&self) -> &Half {
-        &self.filling
-    }
-
-    #[inline]
-    pub(super) fn half_bytes(&self) -> usize {
-        self.half_bytes
-    }
-
-    #[inline]
-    pub(super) fn pending(&self) -> RecordRun {
-        self.pending
     }
 
     /// Whether `bytes` more fit into the current batch.
@@ -65,15 +51,11 @@ impl LogBuffers {
             || (self.filling.memory().len() == self.half_bytes && self.filling.fits(bytes))
     }
 
-    /// An upper bound of the unwritten bytes after one more record: a whole window, and a half that the record may need for itself.
+    /// An upper bound of the unwritten bytes after one more record: both buffers, and an oversized one that
+    /// the record may need.
     #[inline]
     pub(super) fn unwritten_bytes_max(&self, transaction_bytes: usize) -> usize {
         self.filling.memory().len() + Half::bytes_for(transaction_bytes) + self.half_bytes
-    }
-
-    /// Starts the filling half with the header of a new file.
-    pub(super) fn begin_file(&mut self) {
-        self.filling.begin_file();
     }
 
     /// Replaces the filling half by a larger one, for one batch.
@@ -82,7 +64,7 @@ impl LogBuffers {
         let mut half = Half::new(Half::bytes_for(transaction_bytes)).unwrap_or_else(|source| {
             panic!("no memory for a log record of {transaction_bytes} bytes: {source}")
         });
-        half.begin_like(&self.filling);
+        half.copy_from(&self.filling);
         let standard = std::mem::replace(&mut self.filling, half);
         assert!(standard.memory().len() == self.half_bytes, "an oversized half serves one batch");
         self.parked.push(standard);
@@ -96,11 +78,19 @@ impl LogBuffers {
         self.pending.last = zxid;
     }
 
-    /// Takes all pending records, followed by a flush mark. The filling half starts at file offset `base`, and its first pending
-    /// record at `written`. `previous` is the last zxid before the file.
-    pub(super) fn take_sealed(&mut self, base: u64, written: u64, previous: Zxid) -> WriteBatch {
-        let length = self.filling.seal(base, written, previous);
-        assert!(written + self.pending.bytes == base + self.filling.filled_bytes() as u64);
+    /// Takes all pending records, followed by a flush mark. The filling half begins at file offset
+    /// `buffer_offset`, and its first pending record at `first_record_offset`. `previous` is the last zxid
+    /// before the file.
+    pub(super) fn take_batch(
+        &mut self,
+        buffer_offset: u64,
+        first_record_offset: u64,
+        previous: Zxid,
+    ) -> WriteBatch {
+        let length = self.filling.seal(buffer_offset, first_record_offset, previous);
+        assert!(
+            first_record_offset + self.pending.bytes == buffer_offset + self.filling.filled_bytes() as u64
+        );
         let mut next = self.spare.take().expect("all halves are ours while nothing is in flight");
         next.begin_behind(&self.filling);
         WriteBatch {

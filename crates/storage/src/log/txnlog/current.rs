@@ -7,16 +7,16 @@ use crate::log::{
 };
 use zkfast_wire::Zxid;
 
-/// The segment in use.
+/// The segment (a preallocated log file) in use.
 #[derive(Debug)]
 pub(super) struct CurrentFile<F> {
-    segment: Segment<F>,
+    pub(super) segment: Segment<F>,
     /// `log.<hex>`, or the empty string before the first record.
-    name: String,
-    /// File offset of the filling half's first byte.
+    pub(super) name: String,
+    /// The file offset of the first byte in the write buffer that is being filled.
     base: u64,
     /// File offset after the last record that is completely written or in flight.
-    written: u64,
+    pub(super) written: u64,
     /// The last zxid before this file.
     previous: Zxid,
     /// Bytes in the previous segment, 0 if there is none.
@@ -27,18 +27,6 @@ impl<F: Clone> CurrentFile<F> {
     pub(super) fn new(segment: Segment<F>, before_bytes: u64) -> Self {
         let written = LOG_HEADER.len() as u64;
         Self { segment, name: String::new(), base: 0, written, previous: Zxid::ZERO, before_bytes }
-    }
-
-    pub(super) fn segment(&self) -> &Segment<F> {
-        &self.segment
-    }
-
-    pub(super) fn name(&self) -> &str {
-        &self.name
-    }
-
-    pub(super) fn written(&self) -> u64 {
-        self.written
     }
 
     /// Whether no record has been appended yet.
@@ -58,10 +46,11 @@ impl<F: Clone> CurrentFile<F> {
         Request::Name { sequence: self.segment.sequence, first, before_bytes: self.before_bytes }
     }
 
-    /// Takes a sealed batch from `buffers` and moves past it. Returns its file offset too.
-    pub(super) fn advance_sealed(&mut self, buffers: &mut LogBuffers) -> (u64, WriteBatch) {
+    /// Takes the pending records from `buffers` as one batch, and advances the write position past them.
+    /// Returns the batch's file offset too.
+    pub(super) fn next_batch(&mut self, buffers: &mut LogBuffers) -> (u64, WriteBatch) {
         let offset = self.base;
-        let batch = buffers.take_sealed(offset, self.written, self.previous);
+        let batch = buffers.take_batch(offset, self.written, self.previous);
         self.written += batch.records.bytes;
         self.base = block_floor(self.written);
         (offset, batch)
@@ -75,10 +64,5 @@ impl<F: Clone> CurrentFile<F> {
     /// The request that copies the file after another program has deleted it.
     pub(super) fn replace_request(&self) -> Request<F> {
         Request::Replace { segment: self.segment.clone(), bytes: FlushMark::file_end(self.written) }
-    }
-
-    /// Continues in the copy of a deleted file.
-    pub(super) fn replace_file(&mut self, file: F) {
-        self.segment.file = file;
     }
 }

@@ -1,8 +1,9 @@
-//! Replaces a prepared segment that another program deleted before it was named.
+//! Replaces a preallocated log file that another program deleted before its rename to `log.<zxid>`.
 //!
-//! The helper detects the deletion when the rename fails. By then records are being written to the deleted file, but none was
-//! reported durable, because reports wait for the name. Linux cannot link a deleted file again. So the log stops writing, the
-//! helper copies the file and names the copy, and the log continues in the copy.
+//! The helper thread detects the deletion when the rename fails. By then records are being written to the
+//! deleted file, but none was reported durable, because reports wait for the rename. Linux cannot link a
+//! deleted file again. So the log stops writing, the helper copies the file and renames the copy, and the log
+//! continues in the copy.
 
 /// The stages of replacing the segment in use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,7 +1,9 @@
 //! The append side of the transaction log (ARCHITECTURE.md, "Integrity").
 //!
-//! The log lives on the pipeline core. Records are appended to a buffer, and [`TxnLog::flush`] writes that buffer if no write is
-//! in flight. The records that arrive during a write form the next batch, which gives group commit without a timer.
+//! The log runs on the pipeline's thread. Its files are preallocated *segments*, which a *helper* thread
+//! creates and renames (`log/preparer.rs`). Records are appended to one of two buffers (each a [`Half`]), and
+//! [`TxnLog::flush`] writes that buffer if no write is in flight. The records that arrive during a write form
+//! the next batch, which gives group commit without a timer.
 //!
 //! Guarantees: records are reported durable in zxid order, and only when the name of their file is durable too. After the first
 //! failure every call fails. The log does not interpret transactions.
@@ -89,8 +91,8 @@ pub struct TxnLog<F: Flusher = LogDevice> {
 }
 
 impl<F: Flusher> TxnLog<F> {
-    /// Puts a log together from its parts. [`TxnLog::open`] does it with a real disk and a helper thread; the crash
-    /// tests with a simulated disk and a `Preparer` that they step themselves.
+    /// Builds a log from its parts. [`TxnLog::open`] passes a real disk and starts the helper thread. The
+    /// crash tests pass a simulated disk, and step a `Preparer` themselves.
     pub fn assemble(
         flusher: F,
         halves: [Half; 2],
@@ -102,7 +104,7 @@ impl<F: Flusher> TxnLog<F> {
     ) -> Self {
         Self {
             writer: SegmentWriter::new(flusher),
-            helper: HelperLink::new(shared, requests),
+            helper: HelperLink { shared, requests, thread: None },
             buffers: LogBuffers::new(halves),
             rotation: FileRotation::new(first.sequence, size_limit_kib),
             current: CurrentFile::new(first, 0),
@@ -118,44 +120,45 @@ impl<F: Flusher> TxnLog<F> {
 
     /// Last zxid appended.
     pub fn appended(&self) -> Zxid {
-        self.watermarks.appended()
+        self.watermarks.appended
     }
 
     /// Last zxid reported durable.
     pub fn durable(&self) -> Zxid {
-        self.watermarks.durable()
+        self.watermarks.durable
     }
 
     /// The files begun since the last call, oldest first.
     pub fn take_begun(&mut self) -> Vec<LogStart> {
-        self.rotation.take_begun()
+        std::mem::take(&mut self.rotation.begun)
     }
 
-    /// Lets files that grow with use reach this size, if it is above their usual limit.
+    /// Lets segments whose size follows the load reach `bytes`, if that is above their usual limit.
     pub fn let_files_grow_to(&self, bytes: u64) {
-        self.helper.shared().large_bytes.store(bytes, Ordering::Relaxed);
+        self.helper.shared.large_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Makes new files leave `bytes.end` of the disk free, unless less than `bytes.start` is free already.
     pub fn keep_free(&self, bytes: std::ops::Range<u64>) {
-        self.helper.shared().useful_free_bytes.store(bytes.start, Ordering::Relaxed);
-        self.helper.shared().kept_free_bytes.store(bytes.end, Ordering::Relaxed);
+        self.helper.shared.useful_free_bytes.store(bytes.start, Ordering::Relaxed);
+        self.helper.shared.kept_free_bytes.store(bytes.end, Ordering::Relaxed);
     }
 
-    /// The free space of a disk that has none for the next file, bytes. `None` if it has.
+    /// The free bytes of the disk if it has no space for the next file. Otherwise `None`.
     pub fn left_on_full_disk(&self) -> Option<u64> {
-        self.space_is_low().then(|| self.helper.shared().left_bytes.load(Ordering::Relaxed))
+        self.space_is_low().then(|| self.helper.shared.left_bytes.load(Ordering::Relaxed))
     }
 
     /// After `count` more files, the last one grows past its reserved size, as far as the disk allows. A [`roll`](Self::roll) and
     /// `txnLogSizeLimitInKb` still end it.
     pub fn limit_new_files(&mut self, count: usize) {
-        self.rotation.limit_new_files(count);
+        self.rotation.files_left = count;
     }
 
-    /// How far that file may grow. It is 0 on a disk with little free space.
+    /// How far the last file that [`Self::limit_new_files`] allows may grow, in bytes. It is 0 on a disk with
+    /// little free space.
     pub fn spare_bytes(&self) -> u64 {
-        self.helper.shared().spare_bytes.load(Ordering::Relaxed)
+        self.helper.shared.spare_bytes.load(Ordering::Relaxed)
     }
 
     /// Whether `txnLogSizeLimitInKb` is set.
@@ -165,7 +168,7 @@ impl<F: Flusher> TxnLog<F> {
 
     /// Whether a record of `transaction_bytes` can be appended now. If not, flush and poll until it can.
     ///
-    /// A record larger than the window is taken when nothing else is pending.
+    /// A record larger than the write buffer is accepted when no other record is pending.
     pub fn room(&self, transaction_bytes: usize) -> bool {
         self.buffers.has_room(transaction_bytes)
     }
@@ -173,12 +176,12 @@ impl<F: Flusher> TxnLog<F> {
     /// Whether the disk had no space for the next segment, or for the write under way: refuse writes, keep serving reads. The
     /// segment in use still has its reserved space. The helper checks again every 500 ms.
     pub fn space_is_low(&self) -> bool {
-        self.writer.lacks_space() || self.helper.shared().space_is_low()
+        self.writer.lacks_space || self.helper.shared.space_is_low()
     }
 
     /// Whether the appended records cannot become durable until disk space is freed.
     pub fn is_starved(&self) -> bool {
-        self.writer.lacks_space() || self.watermarks.has_unreported() && self.helper.shared().space_is_low()
+        self.writer.lacks_space || self.watermarks.has_unreported() && self.helper.shared.space_is_low()
     }
 
     /// Whether written records wait until their file has its name.
@@ -194,10 +197,10 @@ impl<F: Flusher> TxnLog<F> {
     /// space. If it does, the record waits as after any other ENOSPC.
     pub fn has_reserve(&self, transaction_bytes: usize) -> bool {
         let unwritten_bytes = self.pending_bytes() as usize + Half::bytes_for(transaction_bytes);
-        !self.writer.lacks_space() && self.current.has_reserved(unwritten_bytes)
+        !self.writer.lacks_space && self.current.has_reserved(unwritten_bytes)
     }
 
-    /// Whether the record fits with a margin: a half of the window, even if the filling half is full.
+    /// Whether the record fits with a margin of one write buffer, even if the current buffer is full.
     fn is_reserved(&self, transaction_bytes: usize) -> bool {
         self.current.has_reserved(self.buffers.unwritten_bytes_max(transaction_bytes))
     }
@@ -205,8 +208,8 @@ impl<F: Flusher> TxnLog<F> {
     /// Call before accepting a record, with its size plus that of all accepted records not yet appended. A segment that
     /// grows into unreserved space would fail in the middle of a record on a disk that is nearly full.
     ///
-    /// When the answer first is [`Reserve::Unknown`], a half of the window still fits. Act on the result without checking again: the
-    /// helper may find space at any moment, of which nothing is reserved yet.
+    /// When the answer first is [`Reserve::Unknown`], a whole write buffer still fits. Act on the result
+    /// without checking again: the helper may find space at any moment, of which nothing is reserved yet.
     #[must_use = "a second look may see something else"]
     #[inline]
     pub fn reserve(&mut self, transaction_bytes: usize) -> Reserve {
@@ -218,29 +221,29 @@ impl<F: Flusher> TxnLog<F> {
             Reserve::Short
         } else if is_known
             || self.rotation.has_next()
-            || self.helper.shared().may_grow()
+            || self.helper.shared.may_grow()
             || self.failed.is_some()
         {
             Reserve::Enough
         } else {
-            self.helper.shared().want();
+            self.helper.shared.request_segment();
             Reserve::Unknown
         }
     }
 
     /// Call before sleeping on [`Reserve::Unknown`]: the eventfd is signalled when the next segment is ready.
     pub fn wake_with_segment(&self) {
-        self.helper.shared().arm_wake();
+        self.helper.shared.arm_wake();
     }
 
     /// Whether anything was appended that is not reported durable yet.
     pub fn is_busy(&self) -> bool {
-        self.watermarks.durable() < self.watermarks.appended()
+        self.watermarks.durable < self.watermarks.appended
     }
 
     /// Bytes of records that wait for the next write.
     pub fn pending_bytes(&self) -> u64 {
-        self.buffers.pending().bytes
+        self.buffers.pending.bytes
     }
 
     /// Whether a write is in flight or one that is done waits for its file's name.
@@ -248,18 +251,18 @@ impl<F: Flusher> TxnLog<F> {
         !self.writer.is_idle() || self.watermarks.has_unreported()
     }
 
-    /// Lays out one record: checksum, length, bytes, end byte.
+    /// Encodes one record into the write buffer: checksum, length, transaction, end byte.
     ///
     /// # Panics
     /// If `zxid` is not above the last one, the record is empty, or there is no [`room`](Self::room).
     #[inline]
     pub fn append(&mut self, zxid: Zxid, transaction: &[u8]) {
-        assert!(zxid > self.watermarks.appended(), "{zxid} after {}", self.watermarks.appended());
-        if self.buffers.pending().records == 0 {
+        assert!(zxid > self.watermarks.appended, "{zxid} after {}", self.watermarks.appended);
+        if self.buffers.pending.records == 0 {
             self.begin_batch(zxid, transaction.len());
         }
         self.buffers.append(zxid, transaction);
-        self.watermarks.note_appended(zxid);
+        self.watermarks.appended = zxid;
     }
 
     /// Decides where the batch that begins with `first` goes.
@@ -271,15 +274,14 @@ impl<F: Flusher> TxnLog<F> {
             let previous = self.appended();
             let rename = self.current.begin(first, previous);
             self.rotation.note_begun(LogStart { first, previous });
-            self.gauges.begin_file(first, self.current.segment().reserved_bytes);
-            self.indexer =
-                self.directory.as_ref().map(|path| LogIndexer::new(path.join(self.current.name())));
+            self.gauges.begin_file(first, self.current.segment.reserved_bytes);
+            self.indexer = self.directory.as_ref().map(|path| LogIndexer::new(path.join(&self.current.name)));
             self.request(rename);
         }
         if let Some(indexer) = &mut self.indexer {
-            indexer.note(first, self.current.written());
+            indexer.note(first, self.current.written);
         }
-        if !self.buffers.filling().fits(transaction_bytes) {
+        if !self.buffers.filling.fits(transaction_bytes) {
             self.buffers.grow_for(transaction_bytes);
         }
     }
@@ -288,41 +290,41 @@ impl<F: Flusher> TxnLog<F> {
     /// one.
     fn wants_next_segment(&mut self, transaction_bytes: usize) -> bool {
         // A server that starts on a full disk gets a segment of one block. Any space freed since then went to the next segment.
-        if self.current.is_empty() && self.current.segment().reserved_bytes == BLOCK_BYTES as u64 {
+        if self.current.is_empty() && self.current.segment.reserved_bytes == BLOCK_BYTES as u64 {
             self.take_answers();
             return self.rotation.has_next();
         }
         // The first record's name must be durable before the next file may get one.
-        if self.current.is_empty() || !self.rotation.is_named(self.current.segment().sequence) {
+        if self.current.is_empty() || !self.rotation.is_named(self.current.segment.sequence) {
             return false;
         }
-        let batch_bytes = self.buffers.half_bytes().max(Half::bytes_for(transaction_bytes));
-        let end = self.current.written() + batch_bytes as u64;
+        let batch_bytes = self.buffers.half_bytes.max(Half::bytes_for(transaction_bytes));
+        let end = self.current.written + batch_bytes as u64;
         let is_due = self.rotation.is_due(&self.current, batch_bytes);
         if !self.rotation.has_next() {
             self.take_answers();
         }
-        if self.rotation.is_held(&self.current, self.spare_bytes()) {
+        if self.rotation.must_keep_growing(&self.current, self.spare_bytes()) {
             return false;
         }
         if is_due && !self.rotation.has_next() {
             // Meanwhile the old file grows past its reserved size, which is slower but correct.
-            self.helper.shared().want();
+            self.helper.shared.request_segment();
         }
-        self.rotation.has_next() && (is_due || end > self.current.segment().zeroed_bytes)
+        self.rotation.has_next() && (is_due || end > self.current.segment.zeroed_bytes)
     }
 
     fn next_segment(&mut self) {
         self.rotation.switch(&mut self.current);
         self.trim_previous();
-        self.helper.shared().have();
-        self.buffers.begin_file();
+        self.helper.shared.cancel_request();
+        self.buffers.filling.begin_file();
     }
 
-    /// Has the previous segment truncated, once no write is in flight.
+    /// Requests the truncation of the previous segment, once no write is in flight.
     fn trim_previous(&mut self) {
         if self.writer.is_idle()
-            && let Some(trim) = self.rotation.take_trim()
+            && let Some(trim) = self.rotation.pending_trim.take()
         {
             self.request(trim);
         }
@@ -335,23 +337,17 @@ impl<F: Flusher> TxnLog<F> {
     }
 
     /// Starts one write of everything appended, if none is in flight. Cheap when there is nothing to do.
-    ///
-    /// # Errors
-    /// [`LogFailure`]: end the process.
     pub fn flush(&mut self) -> Result<(), LogFailure> {
         self.fail_if_failed()?;
-        if self.writer.lacks_space() {
+        if self.writer.lacks_space {
             let retried = self.writer.retry();
             return self.latch_failure(retried);
         }
-        if self.buffers.pending().records == 0 || self.replacement.blocks_writes() {
+        if self.buffers.pending.records == 0 || self.replacement.blocks_writes() || !self.writer.is_idle() {
             return Ok(());
         }
-        if !self.writer.is_idle() {
-            return Ok(());
-        }
-        let (offset, batch) = self.current.advance_sealed(&mut self.buffers);
-        assert!(batch.records.last > self.watermarks.written() && batch.records.last <= self.appended());
+        let (offset, batch) = self.current.next_batch(&mut self.buffers);
+        assert!(batch.records.last > self.watermarks.written && batch.records.last <= self.appended());
         let started = self.writer.start(&self.current, &self.gauges, offset, batch);
         self.latch_failure(started)
     }
@@ -371,7 +367,7 @@ impl<F: Flusher> TxnLog<F> {
             return Ok(None);
         }
         if !self.writer.is_idle() {
-            match self.writer.flusher_mut().finished() {
+            match self.writer.flusher.finished() {
                 Ok(None) => {}
                 Ok(Some((write, outcome))) => self.finish(write, outcome)?,
                 Err(failure) => return self.latch_failure(Err(failure)),
@@ -399,20 +395,20 @@ impl<F: Flusher> TxnLog<F> {
             self.buffers.recycle(half);
             self.watermarks.note_written(&written);
             let length = self.batch_lengths.note(written.records.records, written.records.bytes);
-            self.helper.shared().note_length(length);
+            self.helper.shared.note_length(length);
         }
         self.trim_previous();
         Ok(())
     }
 
     fn take_answers(&mut self) {
-        while let Some(answer) = self.helper.shared().answer() {
+        while let Some(answer) = self.helper.shared.answer() {
             match answer {
                 Answer::Prepared(segment) => self.rotation.note_prepared(segment),
                 Answer::Named(sequence) => self.rotation.note_named(sequence),
                 Answer::Deleted => self.replacement = Replacement::Needed,
                 Answer::Replaced(file) => {
-                    self.current.replace_file(file);
+                    self.current.segment.file = file;
                     self.replacement = Replacement::Unneeded;
                 }
                 Answer::Failed(failure) => {
@@ -422,44 +418,41 @@ impl<F: Flusher> TxnLog<F> {
         }
     }
 
-    /// Call before sleeping with [`is_in_flight`](Self::is_in_flight): 1 is added to the eventfd that wakes when
-    /// there is something to poll for. Where that is already so, this happens at once; so: arm, then sleep.
-    /// A wake-up may also come without a report to poll; poll, arm again, sleep again.
-    ///
-    /// # Errors
-    /// [`LogFailure`]: end the process.
+    /// Call before sleeping while [`is_in_flight`](Self::is_in_flight). The eventfd is signalled when
+    /// [`poll`](Self::poll) has work, or now if it already has. A signal may also come without a report, so
+    /// poll, arm and sleep in a loop.
     pub fn arm_wake(&mut self) -> Result<(), LogFailure> {
         self.fail_if_failed()?;
         // No event signals free disk space. The caller's sleep has a timeout, after which it retries.
         if !self.writer.is_idle() {
-            self.writer.flusher_mut().wake_when_finished();
+            self.writer.flusher.wake_when_finished();
         }
         if self.watermarks.has_unreported() {
-            self.helper.shared().arm_wake();
+            self.helper.shared.arm_wake();
         }
         Ok(())
     }
 
     /// Requests a new file (P12).
     ///
-    /// The file changes at the next batch for which a prepared segment is at hand; never by waiting. Until
-    /// then, records still go to the old file.
+    /// The file changes at the next batch for which a prepared segment is ready. The log never waits for one.
+    /// Until then, records still go to the old file.
     pub fn roll(&mut self) {
-        self.rotation.request(&self.current);
+        self.rotation.is_requested = !self.current.is_empty();
     }
 
-    /// Whether further records may still go to the file that a [`roll`](Self::roll) ends. Asks the helper for
-    /// the next segment if that is missing. A full disk has none to wait for.
+    /// Whether further records may still go to the file that a [`roll`](Self::roll) ends. Requests the next
+    /// segment if it is missing. False on a full disk, where none will come.
     pub fn is_rolling(&mut self) -> bool {
-        if !self.rotation.is_requested() || self.space_is_low() {
+        if !self.rotation.is_requested || self.space_is_low() {
             return false;
         }
         self.take_answers();
         if !self.rotation.has_next() {
-            self.helper.shared().want();
+            self.helper.shared.request_segment();
             return true;
         }
-        self.buffers.pending().records > 0 || !self.rotation.is_named(self.current.segment().sequence)
+        self.buffers.pending.records > 0 || !self.rotation.is_named(self.current.segment.sequence)
     }
 
     /// Makes everything appended durable and waits for it. For shutdown and changes of role only: it blocks.
@@ -469,23 +462,23 @@ impl<F: Flusher> TxnLog<F> {
     pub fn settle(&mut self) -> Result<(), LogFailure> {
         let (mut tries, begun) = (0, Instant::now());
         while self.is_busy() {
-            if let Some(lack) = self.writer.lack() {
+            if let Some(error) = self.writer.no_space_error() {
                 if tries == SETTLING_TRIES {
-                    let failure = lack.clone();
+                    let failure = error.clone();
                     return self.latch_failure(Err(failure));
                 }
                 tries += 1;
                 self.retry_now();
             }
             self.flush()?;
-            let waited = self.writer.flusher_mut().wait();
+            let waited = self.writer.flusher.wait();
             self.latch_failure(waited)?;
             self.poll()?;
             if self.writer.is_idle() && self.watermarks.has_unreported() {
                 if begun.elapsed() > HELPER_TIMEOUT
                     && let Some(cause) = self.naming_obstacle()
                 {
-                    let (file, source) = (self.current.name().to_owned(), Arc::new(cause.into()));
+                    let (file, source) = (self.current.name.clone(), Arc::new(cause.into()));
                     return self.latch_failure(Err(LogFailure::Segment { action: "name", file, source }));
                 }
                 if self.helper.has_died() {
@@ -501,7 +494,7 @@ impl<F: Flusher> TxnLog<F> {
     /// Why the helper cannot name a file until an operator acts. Blocks.
     fn naming_obstacle(&self) -> Option<io::ErrorKind> {
         let is_deleted = || self.directory.as_deref().is_some_and(crate::data_dirs::is_missing);
-        let full = self.helper.shared().space_is_low().then_some(io::ErrorKind::StorageFull);
+        let full = self.helper.shared.space_is_low().then_some(io::ErrorKind::StorageFull);
         full.or_else(|| is_deleted().then_some(io::ErrorKind::NotFound))
     }
 
@@ -515,9 +508,6 @@ impl<F: Flusher> TxnLog<F> {
 
     /// Ends this log so that its files may be cut: everything appended is durable, no file is open for writing, the
     /// helper has ended. Blocks. Call [`TxnLog::reopen`] afterwards.
-    ///
-    /// # Errors
-    /// [`LogFailure`].
     pub fn shut(&mut self) -> Result<(), LogFailure> {
         self.settle()?;
         self.stop_helper();
@@ -525,8 +515,8 @@ impl<F: Flusher> TxnLog<F> {
     }
 
     fn stop_helper(&mut self) {
-        let unused = self.current.is_empty().then_some(self.current.segment().sequence);
-        let may_trim = unused.is_none() && self.failed.is_none() && !self.writer.lacks_space();
+        let unused = self.current.is_empty().then_some(self.current.segment.sequence);
+        let may_trim = unused.is_none() && self.failed.is_none() && !self.writer.lacks_space;
         self.helper.stop(may_trim.then(|| self.current.trim_request()), unused);
     }
 
@@ -544,9 +534,9 @@ impl<F: Flusher> TxnLog<F> {
 
 impl<F: Flusher> Drop for TxnLog<F> {
     fn drop(&mut self) {
-        // Without `close` the file keeps its zeros, as Apache's does. The write in flight must be over before the file
-        // may be cut or its memory given back.
-        if let Err(failure) = self.writer.flusher_mut().wait() {
+        // After a failure, the file keeps its zeros, as Apache's does. The write in flight must complete
+        // before the file is truncated or its buffer is freed.
+        if let Err(failure) = self.writer.flusher.wait() {
             self.failed.get_or_insert(failure);
         }
         self.stop_helper();

@@ -1,4 +1,5 @@
-//! Opens a log on a real disk: selects the device, creates the first segment and starts the helper thread.
+//! Opens a log on a real disk: selects the device, creates the first segment (a preallocated log file) and
+//! starts the helper thread.
 
 use super::TxnLog;
 use crate::{
@@ -22,38 +23,36 @@ use std::{
 use zkfast_config::log_writes::LogWay;
 use zkfast_wire::Zxid;
 
-/// Zeros written while the server starts; the helper prepares a whole segment meanwhile.
+/// This much of the first segment is zero-filled at startup. The helper prepares a whole segment while it is
+/// used.
 const FIRST_ZEROED_BYTES: u64 = 8 * 1024 * 1024;
 
 impl TxnLog {
-    /// Opens the log after `last`, the last zxid that recovery found: the next record goes to a new file, an older
-    /// one is never appended to. `wake` is an eventfd; see [`TxnLog::arm_wake`]. It is duplicated.
+    /// Opens the log after `last`, the last zxid that recovery found: the next record goes to a new file, an
+    /// older one is never appended to. `wake` is the eventfd that [`TxnLog::arm_wake`] arms. It is
+    /// duplicated.
     ///
     /// Prepared files of an earlier process are removed, the first segment is created, the helper thread is started.
     ///
     /// # Errors
-    /// [`LogError`]: no memory, no space, no access.
+    /// If memory, disk space or permissions are lacking.
     pub fn open(config: LogConfig, last: Zxid, wake: RawFd) -> Result<Self, LogError> {
         Self::open_with(config, None, last, wake)
     }
 
     /// As [`TxnLog::open`], with a chosen way to make batches durable; `None` for the device's default.
-    ///
-    /// # Errors
-    /// As [`TxnLog::open`].
     pub fn open_with(
         config: LogConfig,
         durability: Option<Durability>,
         last: Zxid,
         wake: RawFd,
     ) -> Result<Self, LogError> {
-        let at = |action: &'static str| {
+        let io_error = |action: &'static str| {
             let path = config.log_dir.clone();
             move |source| LogError::Io { action, path, source }
         };
-        let no_memory = || at("map memory for the log's window");
-        let half = || Half::new(HALF_BYTES).map_err(no_memory());
-        let mut halves = [half()?, half()?];
+        let new_buffer = || Half::new(HALF_BYTES).map_err(io_error("map memory for the log's window"));
+        let mut halves = [new_buffer()?, new_buffer()?];
         let device = LogDevice::open(&config, wake, &mut halves)?;
         let shared = Shared::new(Some(Arc::clone(&device.wake)));
 
@@ -61,9 +60,10 @@ impl TxnLog {
         if device.is_buffered {
             directory.buffer_batches();
         }
-        let (segment_bytes, most) = config.segment_bytes(&directory).map_err(at("look for logs"))?;
+        let (segment_bytes, segment_bytes_max) =
+            config.segment_bytes(&directory).map_err(io_error("look for logs"))?;
         let preparer = Preparer::new(directory, Arc::clone(&shared), segment_bytes);
-        let mut preparer = if config.grows { preparer.growing_to(most) } else { preparer };
+        let mut preparer = if config.grows { preparer.growing_to(segment_bytes_max) } else { preparer };
         let first = preparer.first_segment(FIRST_ZEROED_BYTES).map_err(|source| match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
                 let bytes = BLOCK_BYTES as u64;
@@ -72,7 +72,7 @@ impl TxnLog {
             io::ErrorKind::FileTooLarge => {
                 LogError::TooLarge { path: config.log_dir.clone(), bytes: segment_bytes, source }
             }
-            _ => at("make a log segment")(source),
+            _ => io_error("make a log segment")(source),
         })?;
 
         let (requests, receiver) = sync_channel(REQUESTS_MAX);
@@ -81,7 +81,7 @@ impl TxnLog {
             .spawn(move || preparer.run(&receiver))
             .map_err(|source| LogError::Helper { source })?;
         let mut log = Self::assemble(device, halves, shared, requests, first, last, config.size_limit_kib);
-        log.helper.attach(helper);
+        log.helper.thread = Some(helper);
         log.directory = Some(config.log_dir);
         log.gauges = config.gauges;
         log.gauges.note_durable(last);
@@ -93,7 +93,7 @@ impl TxnLog {
     /// # Errors
     /// As [`TxnLog::open`]; the log stays shut then.
     pub fn reopen(&mut self, mut config: LogConfig, last: Zxid, wake: RawFd) -> Result<(), LogError> {
-        assert!(!self.helper.is_attached() && !self.is_busy(), "a log is shut before it is opened again");
+        assert!(self.helper.thread.is_none() && !self.is_busy(), "a log is shut before it is opened again");
         // Mapping is not tried again after it has failed.
         config.way.take_if(|way| *way == LogWay::Mapped && !self.device().is_mapped());
         *self = Self::open(config, last, wake)?;
@@ -102,12 +102,12 @@ impl TxnLog {
 
     /// The device that performs the writes.
     pub fn device(&self) -> &LogDevice {
-        self.writer.flusher()
+        &self.writer.flusher
     }
 
     /// The write that [`flush`](Self::flush) has left to the caller ([`LogConfig::writes_in_place`]). There is no second one before the
     /// first has completed.
     pub fn take_due(&mut self) -> Option<DueWrite> {
-        self.writer.flusher_mut().take_due()
+        self.writer.flusher.take_due()
     }
 }

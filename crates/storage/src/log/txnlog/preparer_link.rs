@@ -11,33 +11,17 @@ use std::{
 
 #[derive(Debug)]
 pub(super) struct HelperLink<F> {
-    shared: Arc<Shared<F>>,
-    requests: SyncSender<Request<F>>,
+    /// The helper's flags and answers.
+    pub(super) shared: Arc<Shared<F>>,
+    pub(super) requests: SyncSender<Request<F>>,
     /// `None` once the helper is stopped, and in simulations, which step it themselves.
-    thread: Option<JoinHandle<()>>,
+    pub(super) thread: Option<JoinHandle<()>>,
 }
 
 impl<F> HelperLink<F> {
-    pub(super) fn new(shared: Arc<Shared<F>>, requests: SyncSender<Request<F>>) -> Self {
-        Self { shared, requests, thread: None }
-    }
-
-    pub(super) fn attach(&mut self, thread: JoinHandle<()>) {
-        self.thread = Some(thread);
-    }
-
-    pub(super) fn is_attached(&self) -> bool {
-        self.thread.is_some()
-    }
-
     /// Whether the thread has ended without being stopped.
     pub(super) fn has_died(&self) -> bool {
         self.thread.as_ref().is_some_and(JoinHandle::is_finished)
-    }
-
-    /// The helper's flags and answers.
-    pub(super) fn shared(&self) -> &Shared<F> {
-        &self.shared
     }
 
     /// Never blocks: a switch of segments sends at most two requests, and only after the previous ones were answered.

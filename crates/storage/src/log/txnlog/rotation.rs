@@ -1,4 +1,5 @@
-//! The change from one log file to the next: when it is due, and the segments before and after the current one.
+//! The change from one log file to the next: when it is due, and the segments (preallocated files) before and
+//! after the current one.
 
 use super::current::CurrentFile;
 use crate::log::preparer::{Request, Segment};
@@ -18,15 +19,16 @@ pub(super) struct FileRotation<F> {
     /// The next segment, once the helper has prepared it.
     next: Option<Segment<F>>,
     /// Truncates the previous segment. It is sent when the last write to that segment has completed.
-    pending_trim: Option<Request<F>>,
+    pub(super) pending_trim: Option<Request<F>>,
     /// Segments with a lower sequence number have durable names.
     named_below: u64,
-    is_requested: bool,
+    /// `TxnLog::roll` has requested a new file.
+    pub(super) is_requested: bool,
     size_limit_bytes: u64,
     /// After this many more files, the current one grows instead of ending.
-    files_left: usize,
-    /// The files begun since [`Self::take_begun`].
-    begun: Vec<LogStart>,
+    pub(super) files_left: usize,
+    /// The files begun since `TxnLog::take_begun`.
+    pub(super) begun: Vec<LogStart>,
 }
 
 impl<F: Clone> FileRotation<F> {
@@ -68,59 +70,37 @@ impl<F: Clone> FileRotation<F> {
         self.files_left = self.files_left.saturating_sub(1);
     }
 
-    pub(super) fn limit_new_files(&mut self, count: usize) {
-        self.files_left = count;
-    }
-
     /// Whether the current file is the last one allowed, and has not yet grown by `spare_bytes`.
-    pub(super) fn is_held(&self, current: &CurrentFile<F>, spare_bytes: u64) -> bool {
+    pub(super) fn must_keep_growing(&self, current: &CurrentFile<F>, spare_bytes: u64) -> bool {
         self.files_left == 0
             && !self.is_requested
             && !self.has_size_limit()
-            && current.written().saturating_sub(current.segment().reserved_bytes) < spare_bytes
-    }
-
-    pub(super) fn take_begun(&mut self) -> Vec<LogStart> {
-        std::mem::take(&mut self.begun)
-    }
-
-    /// Requests a new file, unless the current one is empty.
-    pub(super) fn request(&mut self, current: &CurrentFile<F>) {
-        self.is_requested = !current.is_empty();
-    }
-
-    pub(super) fn is_requested(&self) -> bool {
-        self.is_requested
+            && current.written.saturating_sub(current.segment.reserved_bytes) < spare_bytes
     }
 
     /// Whether a batch of up to `batch_bytes` needs a new file.
     pub(super) fn is_due(&self, current: &CurrentFile<F>, batch_bytes: usize) -> bool {
-        self.is_requested || !current.has_reserved(batch_bytes) || current.written() >= self.size_limit_bytes
+        self.is_requested || !current.has_reserved(batch_bytes) || current.written >= self.size_limit_bytes
     }
 
     /// Makes the next segment the current one.
     pub(super) fn switch(&mut self, current: &mut CurrentFile<F>) {
         let next = self.next.take().expect("checked by the caller");
-        assert!(current.segment().sequence < next.sequence);
+        assert!(current.segment.sequence < next.sequence);
         assert!(
             self.pending_trim.is_none(),
             "a switch waits for the name, which waits for the trim before it"
         );
         self.pending_trim = Some(current.trim_request());
         self.is_requested = false;
-        *current = CurrentFile::new(next, current.written());
-    }
-
-    /// The request that truncates the previous segment. Take it only while no write is in flight.
-    pub(super) fn take_trim(&mut self) -> Option<Request<F>> {
-        self.pending_trim.take()
+        *current = CurrentFile::new(next, current.written);
     }
 
     /// The file that the write in flight goes to, for error messages.
     pub(super) fn written_file(&self, current: &CurrentFile<F>) -> String {
         match self.pending_trim {
-            Some(_) => format!("the log before {}", current.name()),
-            None => current.name().to_owned(),
+            Some(_) => format!("the log before {}", current.name),
+            None => current.name.clone(),
         }
     }
 }

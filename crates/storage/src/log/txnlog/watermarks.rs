@@ -1,4 +1,6 @@
 //! The zxids up to which the log is appended, written and reported durable.
+//!
+//! Written records are reported only once the rename of their file to `log.<zxid>` is durable too.
 
 use super::writer::InFlightWrite;
 use zkfast_wire::Zxid;
@@ -8,7 +10,7 @@ use zkfast_wire::Zxid;
 pub struct Flushed {
     /// All records up to and including this zxid are durable.
     pub through: Zxid,
-    /// Records.
+    /// The number of records.
     pub records: u64,
     /// Their bytes in the file.
     pub bytes: u64,
@@ -19,9 +21,9 @@ pub struct Flushed {
 /// Invariant: `durable <= written <= appended`.
 #[derive(Debug)]
 pub(super) struct Watermarks {
-    appended: Zxid,
-    written: Zxid,
-    durable: Zxid,
+    pub(super) appended: Zxid,
+    pub(super) written: Zxid,
+    pub(super) durable: Zxid,
     /// Records that are written but not reported yet, and the sequence number of the segment whose name they wait for.
     unreported: Option<(Flushed, u64)>,
 }
@@ -29,21 +31,6 @@ pub(super) struct Watermarks {
 impl Watermarks {
     pub(super) fn new(last: Zxid) -> Self {
         Self { appended: last, written: last, durable: last, unreported: None }
-    }
-
-    #[inline]
-    pub(super) fn appended(&self) -> Zxid {
-        self.appended
-    }
-
-    #[inline]
-    pub(super) fn written(&self) -> Zxid {
-        self.written
-    }
-
-    #[inline]
-    pub(super) fn durable(&self) -> Zxid {
-        self.durable
     }
 
     /// The sequence number of the newest segment with written records that are not reported yet.
@@ -55,11 +42,6 @@ impl Watermarks {
     #[inline]
     pub(super) fn has_unreported(&self) -> bool {
         self.unreported.is_some()
-    }
-
-    #[inline]
-    pub(super) fn note_appended(&mut self, zxid: Zxid) {
-        self.appended = zxid;
     }
 
     /// Records that `write` and all writes before it are on disk.

@@ -33,41 +33,29 @@ pub(super) struct InFlightWrite {
 
 #[derive(Debug)]
 pub(super) struct SegmentWriter<F: Flusher> {
-    flusher: F,
+    pub(super) flusher: F,
     in_flight: Option<InFlightWrite>,
     /// The write in flight and its error, between ENOSPC and the retry.
-    starved: Option<(LogWrite<F::File>, LogFailure)>,
+    awaiting_retry: Option<(LogWrite<F::File>, LogFailure)>,
     /// When that write is retried.
     retry_at: Instant,
     /// The write in flight has failed with ENOSPC at least once.
-    lacks_space: bool,
+    pub(super) lacks_space: bool,
 }
 
 impl<F: Flusher> SegmentWriter<F> {
     pub(super) fn new(flusher: F) -> Self {
-        Self { flusher, in_flight: None, starved: None, retry_at: Instant::now(), lacks_space: false }
-    }
-
-    pub(super) fn flusher(&self) -> &F {
-        &self.flusher
-    }
-
-    pub(super) fn flusher_mut(&mut self) -> &mut F {
-        &mut self.flusher
+        Self { flusher, in_flight: None, awaiting_retry: None, retry_at: Instant::now(), lacks_space: false }
     }
 
     /// The error of a write that waits for space.
-    pub(super) fn lack(&self) -> Option<&LogFailure> {
-        self.starved.as_ref().map(|(_, failure)| failure)
+    pub(super) fn no_space_error(&self) -> Option<&LogFailure> {
+        self.awaiting_retry.as_ref().map(|(_, failure)| failure)
     }
 
     /// Whether no write is in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.in_flight.is_none()
-    }
-
-    pub(super) fn lacks_space(&self) -> bool {
-        self.lacks_space
     }
 
     /// Starts to write a batch at `offset` of the current file.
@@ -79,10 +67,10 @@ impl<F: Flusher> SegmentWriter<F> {
         WriteBatch { records, half, length }: WriteBatch,
     ) -> Result<(), LogFailure> {
         assert!(self.is_idle(), "consecutive batches share a block, so their writes must not overlap");
-        let (file, sequence) = (current.segment().file.clone(), current.segment().sequence);
+        let (file, sequence) = (current.segment.file.clone(), current.segment.sequence);
         let started = Instant::now();
         self.in_flight = Some(InFlightWrite { records, sequence, started });
-        gauges.begin_write(started, length, current.written());
+        gauges.begin_write(started, length, current.written);
         self.flusher.start(LogWrite { file, offset, half, length })
     }
 
@@ -108,10 +96,10 @@ impl<F: Flusher> SegmentWriter<F> {
         if !lacks_space {
             return Err(failure);
         }
-        gauges.starve();
+        gauges.note_no_space();
         self.lacks_space = true;
         self.retry_at = self.flusher.now() + NO_SPACE_RETRY;
-        self.starved = Some((write, failure));
+        self.awaiting_retry = Some((write, failure));
         Ok(None)
     }
 
@@ -124,7 +112,7 @@ impl<F: Flusher> SegmentWriter<F> {
     #[cold]
     pub(super) fn retry(&mut self) -> Result<(), LogFailure> {
         if self.flusher.now() >= self.retry_at
-            && let Some((write, _)) = self.starved.take()
+            && let Some((write, _)) = self.awaiting_retry.take()
         {
             self.in_flight.as_mut().expect("the write was started").started = Instant::now();
             self.flusher.start(write)?;

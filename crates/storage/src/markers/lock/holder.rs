@@ -25,11 +25,11 @@ use zkfast_procfs::{ProcessStat, descriptors};
 const FIRST_LINE: &str = "zkfast, process ";
 const SECOND_LINE: &str = "without flock, in inode ";
 
-/// The process that the lock file names. It may have ended long ago, and the PID be another's now.
+/// The process that the lock file names. It may have ended long ago, and its PID may be reused.
 pub(super) struct Holder {
     pub(super) process: i32,
     /// If it has no `flock`: the inode of its lock file, and its host.
-    place: Option<(u64, String)>,
+    inode_and_host: Option<(u64, String)>,
 }
 
 impl Holder {
@@ -37,9 +37,10 @@ impl Holder {
         let text = fs::read_to_string(directory.join(LOCK_NAME)).ok()?;
         let mut lines = text.lines();
         let process = lines.next()?.strip_prefix(FIRST_LINE)?.parse().ok()?;
-        let place = lines.next().and_then(|line| line.strip_prefix(SECOND_LINE)?.split_once(" on "));
-        let place = place.and_then(|(inode, host)| Some((inode.parse().ok()?, host.to_owned())));
-        Some(Self { process, place })
+        let inode_and_host = lines.next().and_then(|line| line.strip_prefix(SECOND_LINE)?.split_once(" on "));
+        let inode_and_host =
+            inode_and_host.and_then(|(inode, host)| Some((inode.parse().ok()?, host.to_owned())));
+        Some(Self { process, inode_and_host })
     }
 
     /// Names this process in the lock file.
@@ -60,18 +61,19 @@ impl Holder {
     }
 
     pub(super) const fn has_flock(&self) -> bool {
-        self.place.is_none()
+        self.inode_and_host.is_none()
     }
 
-    /// Its host, if that is another one. In a copy of the lock file, the line is about another directory.
+    /// The holder's host, if it is not this one. `None` for a copied lock file, whose inode differs.
     pub(super) fn other_host(&self, directory: &Path) -> Option<&str> {
-        let ((inode, host), file) = (self.place.as_ref()?, directory.join(LOCK_NAME).metadata().ok()?);
+        let ((inode, host), file) =
+            (self.inode_and_host.as_ref()?, directory.join(LOCK_NAME).metadata().ok()?);
         (*host != own_host() && file.ino() == *inode).then_some(host)
     }
 
-    /// Whether it runs on this host, and holds `directory`. The caller has opened the lock file once, and in
-    /// a container it often has the PID of its predecessor.
-    pub(super) fn lives(&self, directory: &Path) -> bool {
+    /// Whether the holder runs on this host, and holds `directory`. The caller has opened the lock file once,
+    /// and in a container it often has the PID of its predecessor.
+    pub(super) fn is_alive(&self, directory: &Path) -> bool {
         match count_descriptors(directory, self.process) {
             Ok(count) => count > usize::from(self.process == own_process()),
             // Another user's process shows only its name.
@@ -91,13 +93,13 @@ fn count_descriptors(directory: &Path, process: i32) -> io::Result<usize> {
     Ok(descriptors(process)?.filter(|descriptor| leads_to(descriptor, &path)).count())
 }
 
-/// The process that wrote into the lock of `directory`. It may have ended long ago, and the number be
-/// another's now: ask [`is_held_by`].
+/// The PID in the lock file of `directory`. That process may have ended long ago, and its PID may be reused:
+/// check with [`is_held_by`].
 pub fn last_holder(directory: &Path) -> Option<i32> {
     Holder::read(directory).map(|holder| holder.process)
 }
 
-/// Has this process the lock file of `directory` open? False too where the system does not tell us.
+/// Whether `process` has the lock file of `directory` open. False also if `/proc` does not show that.
 pub fn is_held_by(directory: &Path, process: i32) -> bool {
     count_descriptors(directory, process).is_ok_and(|count| count > 0)
 }

@@ -9,10 +9,10 @@
 use super::{
     has_writer_lock,
     holder::{is_held_by, last_holder},
-    open_files::{find_writer, identity, is_for_writing},
+    open_files::{find_writer, is_for_writing},
 };
 use crate::{
-    data_dirs::{log_zxid, logs_in},
+    data_dirs::{identity, log_zxid, logs_in},
     device::map,
 };
 use std::{
@@ -27,7 +27,8 @@ use zkfast_config::{JvmProcess, properties};
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const EXIT_POLL: Duration = Duration::from_millis(100);
 
-/// A server other than zkfast that uses a directory. Its text is the refusal, with the command that proceeds.
+/// A server other than zkfast that uses a directory. Its message says why the start is refused, and how to
+/// stop that server.
 #[derive(Debug, thiserror::Error)]
 #[error("{}, and a second writer would destroy acknowledged writes: {}", self.describe(), self.advice())]
 pub struct Occupant {
@@ -83,9 +84,6 @@ impl Occupant {
 
 /// Waits up to 10 s until these `version-2` directories have no [`Occupant`]. Call it before the first write
 /// to them or to their parents. A running zkfast server is no occupant.
-///
-/// # Errors
-/// The occupant that remains.
 pub fn await_vacancy<'a>(directories: impl IntoIterator<Item = &'a Path>) -> Result<(), Occupant> {
     let (directories, deadline) = (Vec::from_iter(directories), Instant::now() + EXIT_TIMEOUT);
     let Some(first) = Occupant::find(&directories) else { return Ok(()) };
@@ -115,30 +113,32 @@ fn directories_of(pid: i32) -> Option<Vec<PathBuf>> {
         [_port, data_dir, ..] => vec![data_dir.clone()],
     };
     let directories = Vec::from_iter(named.iter().map(|named| jvm.locate(named).join("version-2")));
-    // If it writes a log elsewhere, its zoo.cfg has got other directories since its start.
+    // If it writes a log elsewhere, its zoo.cfg was edited after its start, and no longer names its
+    // directories.
     let writes_elsewhere = |descriptor: PathBuf| {
         let log = fs::read_link(&descriptor).ok().filter(|_| is_for_writing(&descriptor))?;
         log_zxid(log.file_name()?.to_str()?)?;
         let used = jvm.locate(log.parent()?);
         Some(!directories.iter().any(|directory| is_same(directory, &used)))
     };
-    (!zkfast_procfs::descriptors(pid).ok()?.filter_map(writes_elsewhere).any(|is_so| is_so))
+    (!zkfast_procfs::descriptors(pid).ok()?.filter_map(writes_elsewhere).any(|is_elsewhere| is_elsewhere))
         .then_some(directories)
 }
 
 /// Whether two paths lead to one `version-2`, which may not exist yet.
 fn is_same(one: &Path, other: &Path) -> bool {
-    let place = |path: &Path| match identity(path) {
+    let identify = |path: &Path| match identity(path) {
         Some(found) => Some((true, found)),
         None => Some((false, identity(path.parent()?)?)),
     };
-    place(one).is_some_and(|found| place(other) == Some(found))
+    identify(one).is_some_and(|found| identify(other) == Some(found))
 }
 
 /// A process other than zkfast that has a log in `directory` open for writing.
 fn log_writer(directory: &Path) -> Option<Evidence> {
     let logs = logs_in(directory).ok()?;
-    // Each with whether the kernel knows of a writer. Only a writer's name needs the slow search in `/proc`.
+    // The logs that may have a writer, each with whether the kernel has confirmed that. Only the writer's PID
+    // needs the slow search in `/proc`.
     let suspects = Vec::from_iter(logs.iter().filter_map(|log| {
         let file = File::open(&log.path).ok()?;
         let is_written = map::is_open_for_writing(&file);

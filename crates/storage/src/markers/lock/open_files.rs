@@ -1,13 +1,9 @@
 //! Which processes have a file open, according to `/proc`. That shows only the processes of this host and
 //! container, and only those of this user unless it is root.
 
+use crate::data_dirs::identity;
 use std::{fs, os::unix::fs::MetadataExt, path::Path};
 use zkfast_procfs::descriptors;
-
-/// The device and the inode, which tell whether two paths lead to one file.
-pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
-    fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
-}
 
 /// Whether the file was opened for writing. The mode of the link is the mode of access (proc_pid_fd(5)).
 pub(super) fn is_for_writing(descriptor: &Path) -> bool {
