@@ -7,9 +7,11 @@ use zkfast_config::{
     tls::{ClientAuth, TlsKeys},
 };
 
-/// The AdminServer's TLS credentials, if it uses TLS. A certificate's subject is an identity in ACLs, so callers are verified
-/// against the clients' trust store, if there is one. The second credentials then hold the quorum's trust store, which also
-/// admits callers.
+/// Loads the AdminServer's TLS credentials. Both results are `None` without TLS.
+///
+/// A certificate's subject is an identity in ACLs, so the first credentials verify callers against the
+/// clients' trust store, if there is one. Only then are there second credentials, with the quorum's trust
+/// store, which admits callers too.
 pub fn credentials(cfg: &Config) -> Result<(Option<Credentials>, Option<Credentials>), ConfigError> {
     let key = match (&cfg.admin.server, cfg.admin.https) {
         (None, _) | (_, Https::Off) => return Ok((None, None)),

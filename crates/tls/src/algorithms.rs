@@ -15,18 +15,18 @@ use rsa::{
 };
 use rustls::SignatureScheme;
 
-/// `1.2.840.113549.1.1`, in front of the number of an algorithm with RSA.
+/// `1.2.840.113549.1.1`, the OID prefix of the RSA algorithms.
 const PKCS1: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01];
-/// `1.2.840.10045`, in front of the numbers of elliptic curves and their algorithms.
+/// `1.2.840.10045`, the OID prefix of elliptic curves and their algorithms.
 const X962: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d];
-/// `1.2.840.10040`, in front of the numbers of DSA.
+/// `1.2.840.10040`, the OID prefix of DSA.
 const X957: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x38];
-/// `2.16.840.1.101.3.4.2`, in front of the number of a hash.
+/// `2.16.840.1.101.3.4.2`, the OID prefix of a hash.
 pub(crate) const HASHES: &[u8] = &[0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02];
 const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
 const ED448: &[u8] = &[0x2b, 0x65, 0x71];
 
-/// The keys that work, for messages.
+/// The supported keys, for messages.
 pub(crate) const GOOD_KEYS: &str = "RSA of 2048, 3072 or 4096 bits, EC on P-256, P-384 or P-521, or Ed25519";
 
 /// The signature schemes for PSS-only keys (RFC 8446, 4.2.3), each paired with the scheme for an ordinary RSA key. rustls has no
@@ -37,7 +37,7 @@ pub(crate) const PSS_SCHEMES: [(SignatureScheme, SignatureScheme); 3] = [
     (SignatureScheme::Unknown(0x080b), SignatureScheme::RSA_PSS_SHA512),
 ];
 
-/// How the other side may sign a handshake, the best first.
+/// The signature schemes that a peer may use in a handshake, best first.
 pub(crate) const SCHEMES: [(SignatureScheme, Algorithm); 13] = [
     (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::Ecdsa(Hash::Sha256)),
     (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::Ecdsa(Hash::Sha384)),
@@ -62,7 +62,7 @@ pub(crate) enum Hash {
 }
 
 impl Hash {
-    fn of(self, message: &[u8]) -> digest::Digest {
+    fn digest(self, message: &[u8]) -> digest::Digest {
         let algorithm = match self {
             Self::Sha256 => &digest::SHA256,
             Self::Sha384 => &digest::SHA384,
@@ -110,34 +110,33 @@ impl Algorithm {
             (Some([5]), ..) | (_, Some([4, 1]), _) | (.., [0x2b, 0x0e, 0x03, 0x02, 0x1d]) => "SHA-1",
             (Some([14]), ..) | (_, Some([4, 3, 1]), _) => "SHA-224",
             (.., ED448) => "Ed448",
-            _ => return Err(format!("the algorithm {}", numbers(name))),
+            _ => return Err(format!("the algorithm {}", oid_text(name))),
         };
         Err(unsupported.to_owned())
     }
 
     /// RSASSA-PSS-params (RFC 4055, 3.1).
     fn parse_pss(mut fields: Elements<'_>) -> Option<Self> {
-        let hash = |mut identifier: Elements<'_>| match identifier
-            .open(tag::SEQUENCE)?
-            .content(tag::OID)?
-            .strip_prefix(HASHES)?
-        {
-            [1] => Some(Hash::Sha256),
-            [2] => Some(Hash::Sha384),
-            [3] => Some(Hash::Sha512),
-            _ => None,
+        let hash = |mut identifier: Elements<'_>| {
+            let oid = identifier.open(tag::SEQUENCE)?.content(tag::OID)?;
+            match oid.strip_prefix(HASHES)? {
+                [1] => Some(Hash::Sha256),
+                [2] => Some(Hash::Sha384),
+                [3] => Some(Hash::Sha512),
+                _ => None,
+            }
         };
         let mut parameters = fields.open(tag::SEQUENCE)?;
-        let of_message = hash(parameters.open(tag::CONTEXT_0)?)?;
+        let message_hash = hash(parameters.open(tag::CONTEXT_0)?)?;
         let mut mask = parameters.open(tag::CONTEXT_0 + 1)?.open(tag::SEQUENCE)?;
         let is_mgf1 = mask.content(tag::OID)?.strip_prefix(PKCS1) == Some(&[8]);
         let salt = parameters.open(tag::CONTEXT_0 + 2).map_or(Some(20), |mut salt| salt.number())?;
-        (is_mgf1 && hash(mask)? == of_message).then_some(Self::Pss(of_message, salt.try_into().ok()?))
+        (is_mgf1 && hash(mask)? == message_hash).then_some(Self::Pss(message_hash, salt.try_into().ok()?))
     }
 }
 
 /// Formats an OID for a message; an untrusted peer may have made it very long.
-fn numbers(name: &[u8]) -> String {
+fn oid_text(name: &[u8]) -> String {
     dotted(&name[..name.len().min(32)]).unwrap_or_default()
 }
 
@@ -150,15 +149,15 @@ pub(crate) enum PublicKey<'a> {
 }
 
 impl<'a> PublicKey<'a> {
-    /// The error says what kind of key it has instead, such as "an RSA key of 1024 bits".
+    /// Parses a certificate's key. The error describes an unsupported key, such as "an RSA key of 1024 bits".
     pub(crate) fn of(certificate: &Certificate<'a>) -> Result<Self, String> {
         let mut fields = Elements::new(certificate.key_algorithm);
         let (name, key) = (fields.content(tag::OID).unwrap_or_default(), certificate.key);
         match (name.strip_prefix(PKCS1), name.strip_prefix(X962), name) {
             (Some([kind @ (1 | 10)]), ..) => {
-                let mut numbers = Elements::new(key).open(tag::SEQUENCE).unwrap_or(Elements::new(&[]));
+                let mut integers = Elements::new(key).open(tag::SEQUENCE).unwrap_or(Elements::new(&[]));
                 let [modulus, exponent] =
-                    [(); 2].map(|()| unsigned(numbers.content(tag::INTEGER).unwrap_or_default()));
+                    [(); 2].map(|()| unsigned(integers.content(tag::INTEGER).unwrap_or_default()));
                 match modulus.len() * 8 {
                     2048..=8192 => Ok(Self::Rsa { modulus, exponent, is_for_pss: *kind == 10 }),
                     bits => Err(format!("an RSA key of {bits} bits")),
@@ -170,17 +169,17 @@ impl<'a> PublicKey<'a> {
                 Some([0x2b, 0x81, 0x04, 0x00, 0x23]) => Ok(Self::Ec(Curve::P521, key)),
                 Some([0x2b, 0x81, 0x04, 0x00, 0x0a]) => Err("a key on the curve secp256k1".to_owned()),
                 Some([0x2b, 0x24, 3, 3, 2, 8, 1, 1, _]) => Err("a key on a Brainpool curve".to_owned()),
-                Some(other) => Err(format!("a key on the curve {}", numbers(other))),
+                Some(other) => Err(format!("a key on the curve {}", oid_text(other))),
                 None => Err("a key on a curve without a name".to_owned()),
             },
             (.., ED25519) => Ok(Self::Ed25519(key)),
             (.., ED448) => Err("an Ed448 key".to_owned()),
             _ if name.starts_with(X957) => Err("a DSA key".to_owned()),
-            _ => Err(format!("a key of the type {}", numbers(name))),
+            _ => Err(format!("a key of the type {}", oid_text(name))),
         }
     }
 
-    /// Whether its owner has signed `message`.
+    /// Whether `signed` is a valid signature of `message` by this key.
     pub(crate) fn has_signed(self, algorithm: Algorithm, message: &[u8], signed: &[u8]) -> bool {
         let by_ring = |algorithm, key| {
             signature::UnparsedPublicKey::new(algorithm, key).verify(message, signed).is_ok()
@@ -190,7 +189,7 @@ impl<'a> PublicKey<'a> {
                 $curve::ecdsa::VerifyingKey::from_sec1_bytes($key)
                     .and_then(|key| {
                         key.verify_prehash(
-                            $hash.of(message).as_ref(),
+                            $hash.digest(message).as_ref(),
                             &$curve::ecdsa::Signature::from_der(signed)?,
                         )
                     })
@@ -230,7 +229,8 @@ impl<'a> PublicKey<'a> {
         }
     }
 
-    /// Whether its owner has signed a handshake. TLS 1.3 ties each scheme to a curve, and has no PKCS1 (RFC 8446, 4.2.3).
+    /// Whether `signed` is a valid handshake signature by this key. TLS 1.3 ties each scheme to a curve, and
+    /// has no PKCS1 (RFC 8446, 4.2.3).
     pub(crate) fn has_signed_handshake(
         self,
         scheme: SignatureScheme,
@@ -283,7 +283,7 @@ fn verify_pss(
         return false;
     }
     let [modulus, exponent] = [modulus, exponent].map(BoxedUint::from_be_slice_vartime);
-    let digest = hash.of(message);
+    let digest = hash.digest(message);
     let verified = rsa::PublicKey::new(modulus, exponent).and_then(|key| match hash {
         Hash::Sha256 => key.verify(Pss::<Sha256>::new_with_salt(salt), digest.as_ref(), signed),
         Hash::Sha384 => key.verify(Pss::<Sha384>::new_with_salt(salt), digest.as_ref(), signed),
@@ -296,7 +296,7 @@ fn verify_pss(
 mod tests {
     use super::*;
 
-    /// Danger: a stranger chooses salt, signature and key, and one of them makes a library panic.
+    /// Danger: an untrusted peer chooses salt, signature and key, and one of them makes a library panic.
     #[test]
     fn invalid_signature_parameters_are_rejected() {
         let numbers: [&[u8]; 7] = [&[], &[0], &[3], &[1, 0, 1], &[1; 256], &[0xfe; 256], &[0xff; 257]];

@@ -17,25 +17,28 @@ use std::{
 /// Bytes of a record's header: content type, version, length.
 const HEADER_BYTES: usize = 5;
 
+/// The valid content types of a record, from change_cipher_spec to heartbeat.
+const CONTENT_TYPES: std::ops::RangeInclusive<u8> = 20..=24;
+
 /// Bytes of the longest record (RFC 8446, 5.2; RFC 5246, 6.2.3).
 pub(crate) const RECORD_BYTES_MAX: usize = HEADER_BYTES + (16 << 10) + 2048;
 
-/// The most plain bytes that are sealed for one send.
-pub(crate) const SEALED_AT_ONCE: usize = 64 << 10;
+/// The most plaintext bytes that are encrypted for one send.
+pub(crate) const PLAIN_BYTES_MAX: usize = 64 << 10;
 
-/// The size of these bytes after encryption: five records at most, with head, nonce and tag, and a message or two of TLS
-/// itself.
-pub(crate) const SEALED_BYTES_MAX: usize = SEALED_AT_ONCE + 2048;
+/// The size of these bytes after encryption: at most five records, each with header, nonce and tag, and up to
+/// two TLS control messages.
+pub(crate) const ENCRYPTED_BYTES_MAX: usize = PLAIN_BYTES_MAX + 2048;
 
-/// How far a connection has come.
+/// The stage of a TLS connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ChannelState {
     /// The handshake needs more data from the peer.
-    Shaking,
+    Handshaking,
     /// Both sides may send application data.
     Open,
     /// The peer has sent close_notify.
-    Over,
+    Closed,
 }
 
 /// Returns the server's configuration with one group for the key exchange, or with all.
@@ -46,18 +49,18 @@ pub(crate) struct Channel {
     connection: Connection,
     /// Set on the server side until the ClientHello is complete. `connection` is unused until then.
     configure: Option<Configure>,
-    /// Knows why the peer's certificate was refused; kept until the handshake is over.
+    /// Holds the reason if the peer's certificate is refused. Dropped after the handshake.
     verifier: Option<Arc<Verifier>>,
     /// Received bytes of an incomplete record or ClientHello; shorter than [`RECORD_BYTES_MAX`].
     partial: Vec<u8>,
     /// The data that the peer sent right after its handshake.
     early: Vec<u8>,
-    /// Sealed, and not yet taken by the socket.
+    /// Encrypted bytes that the socket has not accepted yet.
     pub(crate) unsent: Vec<u8>,
     /// Set if each message must end a record.
     pub(crate) messages: Option<MessageCursor>,
     pub(crate) state: ChannelState,
-    /// Why records could not be opened, for the log.
+    /// The error that ended the decryption, for the log.
     pub(crate) failure: Option<Error>,
 }
 
@@ -70,7 +73,7 @@ impl fmt::Debug for Channel {
 impl Channel {
     /// A channel before its first byte.
     pub(crate) fn new(mut connection: Connection, verifier: Option<Arc<Verifier>>) -> Self {
-        // `seal` is given a bounded piece, and takes all of it out again.
+        // No limit is needed: `encrypt` passes rustls a bounded piece, and takes all its output at once.
         connection.set_buffer_limit(None);
         let (partial, early, unsent, messages) = Default::default();
         Self {
@@ -81,7 +84,7 @@ impl Channel {
             early,
             unsent,
             messages,
-            state: ChannelState::Shaking,
+            state: ChannelState::Handshaking,
             failure: None,
         }
     }
@@ -92,13 +95,13 @@ impl Channel {
         Ok(Self { configure: Some(configure), ..Self::new(connection, verifier) })
     }
 
-    /// The other side's certificate, if it has shown one, which was accepted.
+    /// The peer's verified certificate, if it has presented one.
     pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
         self.connection.peer_certificates()?.first()
     }
 
     /// Continues the handshake with the received bytes. The output to send is in `unsent`, also after an error.
-    pub(crate) fn shake(&mut self, received: &[u8]) -> Result<ChannelState, Error> {
+    pub(crate) fn handshake(&mut self, received: &[u8]) -> Result<ChannelState, Error> {
         let mut records = std::mem::take(&mut self.partial);
         records.extend_from_slice(received);
         if let Some(configure) = &self.configure {
@@ -109,13 +112,13 @@ impl Channel {
             *self = Self::new(ServerConnection::new(configure(group))?.into(), self.verifier.take());
         }
         let mut early = std::mem::take(&mut self.early);
-        let opened = self.open(&records, |bytes| early.extend_from_slice(bytes));
+        let decrypted = self.decrypt(&records, |bytes| early.extend_from_slice(bytes));
         self.early = early;
-        match (opened, &self.verifier) {
+        match (decrypted, &self.verifier) {
             (Err(error), Some(verifier)) => return Err(verifier.explain(error)),
-            (opened, _) => opened?,
+            (decrypted, _) => decrypted?,
         }
-        if self.state != ChannelState::Shaking {
+        if self.state != ChannelState::Handshaking {
             self.verifier = None;
         }
         Ok(self.state)
@@ -148,8 +151,8 @@ impl Channel {
 
     /// Decrypts the records in `incoming` and passes the plaintext to `take`. A trailing partial record is saved. TLS messages to
     /// send are left in `unsent`, also after an error.
-    pub(crate) fn open(&mut self, incoming: &[u8], take: impl FnMut(&[u8])) -> Result<(), Error> {
-        let opened = match whole_records(incoming) {
+    pub(crate) fn decrypt(&mut self, incoming: &[u8], take: impl FnMut(&[u8])) -> Result<(), Error> {
+        let decrypted = match whole_records(incoming) {
             Some(length) => {
                 self.partial = incoming[length..].to_vec();
                 self.feed(&incoming[..length], take)
@@ -158,70 +161,71 @@ impl Channel {
             None => self.feed(incoming, take).and(Err(InvalidMessage::InvalidContentType.into())),
         };
         while self.connection.wants_write() {
-            self.connection.write_tls(&mut self.unsent).map_err(general)?;
+            self.connection.write_tls(&mut self.unsent).map_err(to_tls_error)?;
         }
-        opened
+        decrypted
     }
 
     fn feed(&mut self, mut records: &[u8], mut take: impl FnMut(&[u8])) -> Result<(), Error> {
-        while !records.is_empty() && self.state != ChannelState::Over {
-            // It fails only where its buffer is full.
+        while !records.is_empty() && self.state != ChannelState::Closed {
+            // `read_tls` fails only if the buffer of rustls is full.
             self.connection.read_tls(&mut records).map_err(|_| InvalidMessage::HandshakePayloadTooLarge)?;
             let progress = self.connection.process_new_packets()?;
             let (mut reader, mut left) = (self.connection.reader(), progress.plaintext_bytes_to_read());
             while left > 0 {
-                let bytes = reader.fill_buf().map_err(general)?;
+                let bytes = reader.fill_buf().map_err(to_tls_error)?;
                 let count = bytes.len();
                 take(bytes);
                 reader.consume(count);
                 left -= count;
             }
             if progress.peer_has_closed() {
-                self.state = ChannelState::Over;
-            } else if self.state == ChannelState::Shaking && !self.connection.is_handshaking() {
+                self.state = ChannelState::Closed;
+            } else if self.state == ChannelState::Handshaking && !self.connection.is_handshaking() {
                 self.state = ChannelState::Open;
             }
         }
         // A close_notify during the handshake must not count as a completed handshake.
-        match self.state == ChannelState::Over && self.connection.is_handshaking() {
+        match self.state == ChannelState::Closed && self.connection.is_handshaking() {
             true => Err(Error::HandshakeNotComplete),
             false => Ok(()),
         }
     }
 
-    /// Encrypts the start of `bytes` into `room` of size [`SEALED_BYTES_MAX`]. Returns the plain and the encrypted length.
-    pub(crate) fn seal(&mut self, bytes: &[u8], room: &mut [u8]) -> Result<(usize, usize), Error> {
-        let (mut taken, mut sealed) = (0, 0);
-        while taken < bytes.len() && sealed < SEALED_AT_ONCE {
-            let piece = &bytes[taken..bytes.len().min(taken + SEALED_AT_ONCE - sealed)];
+    /// Encrypts the start of `bytes` into `out` of size [`ENCRYPTED_BYTES_MAX`]. Returns the plain and the
+    /// encrypted length.
+    pub(crate) fn encrypt(&mut self, bytes: &[u8], out: &mut [u8]) -> Result<(usize, usize), Error> {
+        let (mut taken, mut encrypted) = (0, 0);
+        while taken < bytes.len() && encrypted < PLAIN_BYTES_MAX {
+            let piece = &bytes[taken..bytes.len().min(taken + PLAIN_BYTES_MAX - encrypted)];
             let count = self.messages.as_mut().map_or(piece.len(), |messages| messages.advance(piece));
             // Each write ends a record.
-            self.connection.writer().write_all(&piece[..count]).map_err(general)?;
+            self.connection.writer().write_all(&piece[..count]).map_err(to_tls_error)?;
             taken += count;
-            sealed += self.take_sealed(&mut room[sealed..])?;
+            encrypted += self.take_encrypted(&mut out[encrypted..])?;
         }
-        Ok((taken, sealed))
+        Ok((taken, encrypted))
     }
 
     /// Encrypts the final close_notify alert.
-    pub(crate) fn seal_end(&mut self, room: &mut [u8]) -> Result<usize, Error> {
+    pub(crate) fn encrypt_close_notify(&mut self, out: &mut [u8]) -> Result<usize, Error> {
         self.connection.send_close_notify();
-        self.take_sealed(room)
+        self.take_encrypted(out)
     }
 
-    fn take_sealed(&mut self, mut room: &mut [u8]) -> Result<usize, Error> {
+    fn take_encrypted(&mut self, mut out: &mut [u8]) -> Result<usize, Error> {
         let mut count = 0;
         while self.connection.wants_write() {
-            if room.is_empty() {
+            if out.is_empty() {
                 return Err(Error::EncryptError);
             }
-            count += self.connection.write_tls(&mut room).map_err(general)?;
+            count += self.connection.write_tls(&mut out).map_err(to_tls_error)?;
         }
         Ok(count)
     }
 }
 
-fn general(error: io::Error) -> Error {
+fn to_tls_error(error: io::Error) -> Error {
     Error::General(error.to_string())
 }
 
@@ -230,7 +234,7 @@ fn whole_records(bytes: &[u8]) -> Option<usize> {
     let mut end = 0;
     while let [kind, _, _, high, low, ..] = bytes[end..] {
         let length = HEADER_BYTES + usize::from(u16::from_be_bytes([high, low]));
-        if length > RECORD_BYTES_MAX || !(20..=24).contains(&kind) {
+        if length > RECORD_BYTES_MAX || !CONTENT_TYPES.contains(&kind) {
             return None;
         }
         if length > bytes.len() - end {

@@ -4,18 +4,14 @@ use crate::{
     credentials::{own_keys, trust},
     provider::{provider, versions},
     suites,
-    verifier::{Verifier, handshake_signatures},
+    verifier::{ExpectedServer, Verifier},
 };
-use rustls::{
-    ClientConfig, Error,
-    client::danger::{ServerCertVerified, ServerCertVerifier},
-    pki_types::{CertificateDer, ServerName, UnixTime},
-};
+use rustls::ClientConfig;
 use std::sync::Arc;
 use zkfast_config::{ConfigError, tls::TlsKeys};
 
-/// The configuration of a client with these stores; without a key store it shows no certificate. With `verifies_host` the server's
-/// certificate must name the host that was dialled.
+/// The configuration of a client with these stores; without a key store it presents no certificate. With
+/// `verifies_host` the server's certificate must name the host that was dialled.
 pub fn client_config(keys: &TlsKeys, verifies_host: bool) -> Result<Arc<ClientConfig>, ConfigError> {
     let prefix = keys.prefix;
     let mut provider = provider();
@@ -49,23 +45,10 @@ pub fn unverified_client_config() -> Arc<ClientConfig> {
     let builder =
         ClientConfig::builder_with_provider(provider().into()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider has suites for the default versions");
-    Arc::new(builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer)).with_no_client_auth())
-}
-
-#[derive(Debug)]
-struct AnyServer;
-
-impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(
-        &self,
-        _certificate: &CertificateDer<'_>,
-        _others: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    handshake_signatures!();
+    Arc::new(
+        builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(ExpectedServer::Any))
+            .with_no_client_auth(),
+    )
 }

@@ -40,7 +40,7 @@ use zkfast_config::{
 };
 
 /// The interval between checks for changed files.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A warning is logged if a certificate expires within this many days.
 const NOTICE_DAYS: i64 = 30;
@@ -49,8 +49,8 @@ const NOTICE_DAYS: i64 = 30;
 #[derive(Clone, Debug)]
 pub struct Credentials {
     keys: TlsKeys,
-    current: Arc<RwLock<Arc<Loaded>>>,
-    files: Arc<Mutex<Files>>,
+    current: Arc<RwLock<Arc<LoadedFiles>>>,
+    files: Arc<Mutex<FileCheck>>,
     members: MemberHosts,
     /// The only group for the key exchange in a server's configuration; `None` for all.
     group: Option<NamedGroup>,
@@ -58,29 +58,29 @@ pub struct Credentials {
 
 /// The content of the files when they were last read.
 #[derive(Debug)]
-struct Loaded {
+struct LoadedFiles {
     own: Arc<OwnKeys>,
     /// `None` without a trust store.
     trust: Option<Arc<Trust>>,
     /// A configuration builder with the TLS versions and cipher suites set.
-    called: ConfigBuilder<ServerConfig, WantsVerifier>,
-    /// The same with one group for the key exchange, for each group.
-    called_by_group: Vec<(NamedGroup, ConfigBuilder<ServerConfig, WantsVerifier>)>,
-    calling: ConfigBuilder<ClientConfig, WantsVerifier>,
+    server_builder: ConfigBuilder<ServerConfig, WantsVerifier>,
+    /// A builder for each key exchange group, which allows only that group.
+    server_builders_by_group: Vec<(NamedGroup, ConfigBuilder<ServerConfig, WantsVerifier>)>,
+    client_builder: ConfigBuilder<ClientConfig, WantsVerifier>,
     client_auth: ClientAuth,
 }
 
-/// The files that `current` was made of.
+/// The state of the files at the last successful load, and of the periodic check.
 #[derive(Debug)]
-struct Files {
-    marks: Vec<Option<Mark>>,
-    looked: Instant,
+struct FileCheck {
+    stamps: Vec<Option<FileStamp>>,
+    checked_at: Instant,
     /// The last message logged about unusable files.
-    complaint: String,
+    last_error: String,
 }
 
 /// Detects a changed file: inode, size, and the time of the last change in seconds and nanoseconds.
-type Mark = (u64, u64, i64, i64);
+type FileStamp = (u64, u64, i64, i64);
 
 impl Credentials {
     /// Reads the files that `keys` name.
@@ -89,14 +89,15 @@ impl Credentials {
     /// A wrong password, an unknown store type, or a key that is missing or does not match its certificate.
     /// The error names the file, the entry's alias and the fix.
     pub fn load(keys: &TlsKeys) -> Result<Self, ConfigError> {
-        let marks = marks(keys);
+        let stamps = stamps(keys);
         let current = Arc::new(RwLock::new(Arc::new(read(keys, false)?)));
-        let files = Arc::new(Mutex::new(Files { marks, looked: Instant::now(), complaint: String::new() }));
+        let files =
+            Arc::new(Mutex::new(FileCheck { stamps, checked_at: Instant::now(), last_error: String::new() }));
         Ok(Self { keys: keys.clone(), current, files, members: MemberHosts::default(), group: None })
     }
 
     /// The same credentials for a connection whose peer's certificate may name one of `hosts`.
-    pub(crate) fn among(&self, hosts: &[String], at_any_address: bool) -> Self {
+    pub(crate) fn with_member_hosts(&self, hosts: &[String], at_any_address: bool) -> Self {
         Self { members: MemberHosts { hosts: hosts.to_vec(), at_any_address }, ..self.clone() }
     }
 
@@ -157,7 +158,7 @@ impl Credentials {
             let host = hosts.iter().find(|host| self.keys.hosts.of_called && !is_named(host))?;
             Some(format!("the certificate {} does not name {host}", names::logged(certificate.subject)))
         };
-        // Each handshake takes the key that suits the peer, so one good key will do.
+        // Each handshake takes the key that suits the peer, so one accepted key is enough.
         loaded.own.in_use().into_iter().map(refusal).collect::<Option<Vec<_>>>()?.into_iter().next()
     }
 
@@ -170,7 +171,8 @@ impl Credentials {
         loaded.server_config(verifier, self.group)
     }
 
-    /// The same for one connection whose peer may also be one that `other` trusts; `None` unless both have a trust store.
+    /// Like [`Self::current`], for one connection whose peer may also be one that `other` trusts; `None`
+    /// unless both have a trust store.
     pub fn or_trusted_by(&self, other: &Self) -> Option<(Arc<ServerConfig>, Arc<EitherStore>)> {
         let loaded = self.loaded();
         let either = EitherStore::new(self.verifier(&loaded, None)?, other.verifier(&other.loaded(), None)?);
@@ -178,7 +180,7 @@ impl Credentials {
         Some((loaded.server_config(Some(either.clone()), self.group), either))
     }
 
-    /// The server side of one connection, with a verifier that will know why its peer is refused.
+    /// The server side of one connection, with its own verifier, which records why the peer is refused.
     pub(crate) fn accept(&self, host: Option<HostCheck>) -> Result<Channel, Error> {
         let loaded = self.loaded();
         let verifier = self.verifier(&loaded, host).map(Arc::new);
@@ -193,71 +195,72 @@ impl Credentials {
         let host = self.keys.hosts.of_called.then(|| self.host_check(address, hosts));
         let verifier = self.verifier(&loaded, host).map(Arc::new);
         let verifier = verifier.ok_or_else(|| Error::General("there is no trust store".to_owned()))?;
-        let builder = loaded.calling.clone().dangerous().with_custom_certificate_verifier(verifier.clone());
+        let builder =
+            loaded.client_builder.clone().dangerous().with_custom_certificate_verifier(verifier.clone());
         let mut config = builder.with_client_cert_resolver(loaded.own.clone());
         config.resumption = Resumption::disabled();
         Ok(Channel::new(ClientConnection::new(Arc::new(config), address.into())?.into(), Some(verifier)))
     }
 
-    fn verifier(&self, loaded: &Loaded, host: Option<HostCheck>) -> Option<Verifier> {
+    fn verifier(&self, loaded: &LoadedFiles, host: Option<HostCheck>) -> Option<Verifier> {
         let is_needed = self.keys.client_auth == ClientAuth::Need;
         let trust = loaded.trust.clone()?;
         Some(Verifier { trust, is_needed, host, checks_name: false, refusal: Some(OnceLock::new()) })
     }
 
-    fn loaded(&self) -> Arc<Loaded> {
+    fn loaded(&self) -> Arc<LoadedFiles> {
         match self.files.try_lock() {
-            Ok(mut files) => self.look(&mut files),
-            Err(TryLockError::Poisoned(files)) => self.look(&mut files.into_inner()),
+            Ok(mut files) => self.reload_if_changed(&mut files),
+            Err(TryLockError::Poisoned(files)) => self.reload_if_changed(&mut files.into_inner()),
             // Another thread is checking the files; use the previous credentials meanwhile.
             Err(TryLockError::WouldBlock) => {}
         }
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn look(&self, files: &mut Files) {
-        if files.looked.elapsed() < LOOK {
+    fn reload_if_changed(&self, files: &mut FileCheck) {
+        if files.checked_at.elapsed() < CHECK_INTERVAL {
             return;
         }
-        files.looked = Instant::now();
-        // Take the marks before reading, so that a concurrent change causes another reload.
-        let marks = marks(&self.keys);
-        if marks == files.marks {
+        files.checked_at = Instant::now();
+        // Take the stamps before reading, so that a concurrent change causes another reload.
+        let stamps = stamps(&self.keys);
+        if stamps == files.stamps {
             return;
         }
-        // A valid certificate is not given up for one that has expired or is not valid yet.
+        // A valid certificate is never replaced by one that has expired or is not valid yet.
         let has_valid = self.current.read().unwrap_or_else(PoisonError::into_inner).own.has_valid();
         match read(&self.keys, has_valid) {
             Ok(loaded) => {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
-                files.marks = marks;
-                files.complaint.clear();
+                files.stamps = stamps;
+                files.last_error.clear();
             }
             // The file may be partly written; the next check reads it again.
             Err(error) => {
-                let complaint = error.to_string();
-                if complaint != files.complaint {
+                let last_error = error.to_string();
+                if last_error != files.last_error {
                     log::error!(
-                        "Cannot reload the certificates: {complaint}. The previous ones stay in use; a corrected file is read again"
+                        "Cannot reload the certificates: {last_error}. The previous ones stay in use; a corrected file is read again"
                     );
-                    files.complaint = complaint;
+                    files.last_error = last_error;
                 }
             }
         }
     }
 }
 
-fn marks(keys: &TlsKeys) -> Vec<Option<Mark>> {
+fn stamps(keys: &TlsKeys) -> Vec<Option<FileStamp>> {
     let stores = keys.key_store.iter().chain(&keys.trust_store);
     let files = stores.flat_map(|store| [Some(&store.location), store.password_path.as_ref()]).flatten();
-    let mark = |path: &PathBuf| {
-        let facts = fs::metadata(path).ok()?;
-        Some((facts.ino(), facts.len(), facts.mtime(), facts.mtime_nsec()))
+    let stamp = |path: &PathBuf| {
+        let metadata = fs::metadata(path).ok()?;
+        Some((metadata.ino(), metadata.len(), metadata.mtime(), metadata.mtime_nsec()))
     };
-    files.chain(&keys.revocations).map(mark).collect()
+    files.chain(&keys.revocations).map(stamp).collect()
 }
 
-fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<Loaded, ConfigError> {
+fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<LoadedFiles, ConfigError> {
     let prefix = keys.prefix;
     let versions = versions(keys);
     let mut provider = provider();
@@ -280,11 +283,12 @@ fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<Loaded, ConfigError> {
         }
     }
     if keys.is_quorum() {
-        provider.cipher_suites = provider.cipher_suites.into_iter().map(suites::lasting).collect();
+        provider.cipher_suites = provider.cipher_suites.into_iter().map(suites::long_lived).collect();
     }
     let provider = Arc::new(provider);
-    let called = ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
-    let called = called.map_err(|error| {
+    let server_builder =
+        ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
+    let server_builder = server_builder.map_err(|error| {
         ConfigError::new(format!("cannot set up TLS: {error}"), format!("Check {prefix}enabledProtocols."))
     })?;
     let with_group = |group: &'static dyn SupportedKxGroup| {
@@ -292,14 +296,14 @@ fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<Loaded, ConfigError> {
         let builder = ServerConfig::builder_with_provider(provider.into()).with_protocol_versions(&versions);
         (group.name(), builder.expect("each suite works with each group"))
     };
-    let called_by_group = groups().iter().copied().map(with_group).collect();
-    let calling =
+    let server_builders_by_group = groups().iter().copied().map(with_group).collect();
+    let client_builder =
         ClientConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(&versions);
-    let calling = calling.expect("the other side was made of the same");
+    let client_builder = client_builder.expect("the other side was made of the same");
     let key_store = keys.key_store.as_ref().expect("the configuration is checked: TLS has a key store");
     let own = Arc::new(OwnKeys::new(key_store, open(key_store)?.keys, must_be_valid)?);
     let mut enabled = provider.cipher_suites.iter().filter(|suite| versions.contains(&suite.version()));
-    if !enabled.any(|suite| own.fits(*suite)) {
+    if !enabled.any(|suite| own.supports_suite(*suite)) {
         log::error!(
             "{prefix}ciphersuites names no suite for the key in {}, so no peer can connect with TLS. Add suites with ECDHE_RSA for \
              an RSA key, and with ECDHE_ECDSA for any other.",
@@ -309,19 +313,26 @@ fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<Loaded, ConfigError> {
     let store =
         keys.trust_store.as_ref().filter(|_| keys.client_auth != ClientAuth::None || keys.is_quorum());
     let trust = store.map(|store| trust(store, keys)).transpose()?.map(Arc::new);
-    let loaded = Loaded { own, trust, called, called_by_group, calling, client_auth: keys.client_auth };
-    loaded.announce(&key_store.location);
+    let loaded = LoadedFiles {
+        own,
+        trust,
+        server_builder,
+        server_builders_by_group,
+        client_builder,
+        client_auth: keys.client_auth,
+    };
+    loaded.log_certificates(&key_store.location);
     Ok(loaded)
 }
 
-impl Loaded {
+impl LoadedFiles {
     fn server_config(
         &self,
         verifier: Option<Arc<impl ClientCertVerifier + 'static>>,
         group: Option<NamedGroup>,
     ) -> Arc<ServerConfig> {
-        let narrowed = self.called_by_group.iter().find(|(name, _)| Some(*name) == group);
-        let builder = narrowed.map_or(&self.called, |(_, builder)| builder).clone();
+        let narrowed = self.server_builders_by_group.iter().find(|(name, _)| Some(*name) == group);
+        let builder = narrowed.map_or(&self.server_builder, |(_, builder)| builder).clone();
         let builder = match verifier.filter(|_| self.client_auth != ClientAuth::None) {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
@@ -333,7 +344,8 @@ impl Loaded {
         Arc::new(config)
     }
 
-    /// The certificates in use, each once: the server's own, those that it shows with them, and their authority in the trust store.
+    /// The certificates in use, each once: the server's own, the rest of their chains, and their authority in
+    /// the trust store.
     fn in_use(&self) -> Vec<Certificate<'_>> {
         let mut all: Vec<Certificate<'_>> = Vec::new();
         for key in self.own.in_use() {
@@ -349,7 +361,7 @@ impl Loaded {
     }
 
     /// Logs the server's certificates, and warns of those that expire soon.
-    fn announce(&self, file: &Path) {
+    fn log_certificates(&self, file: &Path) {
         let file = file.display();
         for leaf in self.own.in_use().into_iter().filter_map(|key| Certificate::parse(&key.cert[0])) {
             let (subject, end) = (leaf.subject_name().unwrap_or_default(), leaf.end.date());
@@ -375,7 +387,7 @@ impl Loaded {
 pub(crate) fn trust(store: &StoreKeys, keys: &TlsKeys) -> Result<Trust, ConfigError> {
     let found = open(store)?;
     if found.trusted.is_empty() {
-        return Err(nobody_trusted(store, &found));
+        return Err(no_trusted_certificate(store, &found));
     }
     let lists = keys.revocations.as_ref().map(|path| Revocations::read(path, keys.prefix)).transpose()?;
     Ok(Trust::new(store, found.trusted, lists))
@@ -386,7 +398,7 @@ pub(crate) fn own_keys(store: &StoreKeys) -> Result<OwnKeys, ConfigError> {
     OwnKeys::new(store, open(store)?.keys, false)
 }
 
-fn nobody_trusted(store: &StoreKeys, found: &Store) -> ConfigError {
+fn no_trusted_certificate(store: &StoreKeys, found: &Store) -> ConfigError {
     let fix = match found.unmarked {
         0 => "Import those of the authorities that made the other side's certificates.",
         _ => {
@@ -414,7 +426,7 @@ fn open(store: &StoreKeys) -> Result<Store, ConfigError> {
     })
 }
 
-/// All of the file but the end of its last line (`SecretUtils.readSecret`).
+/// The content of a password file, without its final line feed (`SecretUtils.readSecret`).
 fn password_in(path: &Path) -> std::io::Result<String> {
     let text = fs::read_to_string(path)?;
     Ok(text.strip_suffix('\n').unwrap_or(&text).to_owned())

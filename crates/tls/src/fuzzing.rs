@@ -1,5 +1,5 @@
-//! Entry points for the fuzzers in tests/fuzz: the checks of a start and of a handshake, without a socket.
-//! Each error is the message that the server would log.
+//! Entry points for the fuzzers in tests/fuzz: the checks that run at startup and in a handshake, without a
+//! socket. Each error is the message that the server would log.
 
 use crate::{identity::pkix::TlsRole, own_keys::OwnKeys, revocations::Revocations, stores, trust::Trust};
 use rustls::pki_types::CertificateDer;

@@ -49,10 +49,10 @@ const THREADS_MAX: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a rejected client has to read the alert.
-const FAREWELL: Duration = Duration::from_secs(1);
+const ALERT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval between checks for timed-out handshakes.
-const SWEEP: Duration = Duration::from_millis(100);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Gives a handshake thread a third of the scheduler weight of other threads, so that established clients have priority.
 const NICE: i32 = 5;
@@ -60,8 +60,8 @@ const NICE: i32 = 5;
 /// Concurrent reverse DNS lookups of one thread, each on an extra thread. Further clients are refused.
 const LOOKUPS_MAX: usize = 64;
 
-/// A token that no connection uses.
-const WAKE: u64 = u64::MAX;
+/// The epoll token of the eventfd. No connection has it.
+const WAKE_TOKEN: u64 = u64::MAX;
 
 /// How a connection begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,14 +77,14 @@ pub enum Opening {
 pub struct Greeted {
     /// The connection after the handshake.
     pub stream: Stream,
-    /// The subject of its certificate, if it has shown one.
+    /// The subject of its certificate, if it has presented one.
     pub subject: Option<String>,
 }
 
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
-    /// It does not speak TLS.
+    /// The client's first byte does not begin a TLS handshake.
     #[error("it does not speak TLS")]
     Plain,
     /// The handshake timed out.
@@ -93,7 +93,7 @@ pub enum HandshakeError {
     /// The peer disconnected.
     #[error("it went away")]
     Gone,
-    /// By rustls: no common version, a certificate that is not trusted.
+    /// rustls refused the client, for example for lack of a common version or a trusted certificate.
     #[error("{}", reason(.0))]
     Refused(Error),
     /// The peer's certificate names none of these hosts: its address and its reverse DNS name.
@@ -107,7 +107,8 @@ pub enum HandshakeError {
 /// A callback that receives the tag and the result of each handshake. It runs on the handshake threads and must not block.
 pub type OnFinished<G> = Arc<dyn Fn(G, Result<Greeted, HandshakeError>) + Send + Sync>;
 
-/// The handshake thread pool. Dropping it stops the threads and closes their connections.
+/// The handshake thread pool. `G` is a *tag*: the submitter's own data for a connection, which comes back
+/// with the result. Dropping it stops the threads and closes their connections.
 #[derive(Debug)]
 pub struct Handshakes<G> {
     queues: Vec<Arc<WorkQueue<G>>>,
@@ -126,13 +127,14 @@ struct WorkQueue<G> {
 }
 
 impl<G: Send + 'static> Handshakes<G> {
-    /// Starts the threads. `detection` is the timeout for a client's first byte where TLS is optional.
+    /// Starts the threads. `detection_timeout` limits the wait for a client's first byte where TLS is
+    /// optional.
     ///
     /// # Errors
     /// If the system has no thread or file descriptor left.
     pub fn start(
         credentials: Credentials,
-        detection: Duration,
+        detection_timeout: Duration,
         on_finished: &OnFinished<G>,
     ) -> io::Result<Self> {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
@@ -146,21 +148,21 @@ impl<G: Send + 'static> Handshakes<G> {
                 is_closed: AtomicBool::new(false),
             });
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-            epoll::add(&epoll, &queue.wake_event, EventData::new_u64(WAKE), EventFlags::IN)?;
-            let host = HandshakeThread {
+            epoll::add(&epoll, &queue.wake_event, EventData::new_u64(WAKE_TOKEN), EventFlags::IN)?;
+            let worker = HandshakeThread {
                 queue: Arc::clone(&queue),
                 credentials: credentials.clone(),
-                detection,
+                detection_timeout,
                 on_finished: Arc::clone(on_finished),
                 epoll,
                 callers: HashMap::new(),
-                last_name: 0,
-                begun: VecDeque::new(),
-                fresh: VecDeque::new(),
+                last_token: 0,
+                in_progress: VecDeque::new(),
+                unstarted: VecDeque::new(),
                 swept: Instant::now(),
                 buffer: vec![0; 16 << 10].into_boxed_slice(),
             };
-            std::thread::Builder::new().name(format!("handshake-{index}")).spawn(move || host.run())?;
+            std::thread::Builder::new().name(format!("handshake-{index}")).spawn(move || worker.run())?;
             queues.push(queue);
         }
         Ok(Self { queues })
@@ -222,26 +224,26 @@ struct Caller<G> {
     /// `None` until its first byte has come.
     channel: Option<Box<Channel>>,
     opening: Opening,
-    /// The client's remaining time. `awaited` is when the server began to wait for the client, or `None` while the client waits
-    /// for the server.
+    /// The client's remaining time. `waiting_since` is when the server began to wait for the client, or
+    /// `None` while the client waits for the server.
     timeout: Duration,
-    awaited: Option<Instant>,
+    waiting_since: Option<Instant>,
     is_gone: bool,
     received_bytes: usize,
 }
 
-/// One thread.
+/// The state of one handshake thread.
 struct HandshakeThread<G> {
     queue: Arc<WorkQueue<G>>,
     credentials: Credentials,
-    detection: Duration,
+    detection_timeout: Duration,
     on_finished: OnFinished<G>,
     epoll: OwnedFd,
     callers: HashMap<u64, Caller<G>>,
-    last_name: u64,
+    last_token: u64,
     /// Connections with input to process; handshakes in progress come before new ones.
-    begun: VecDeque<u64>,
-    fresh: VecDeque<u64>,
+    in_progress: VecDeque<u64>,
+    unstarted: VecDeque<u64>,
     swept: Instant,
     buffer: Box<[u8]>,
 }
@@ -253,8 +255,8 @@ impl<G: Send + 'static> HandshakeThread<G> {
         while !self.queue.is_closed.load(SeqCst) {
             self.wait();
             self.take_new();
-            if let Some(name) = self.begun.pop_front().or_else(|| self.fresh.pop_front()) {
-                self.step(name);
+            if let Some(token) = self.in_progress.pop_front().or_else(|| self.unstarted.pop_front()) {
+                self.step(token);
             }
             self.sweep();
         }
@@ -263,8 +265,9 @@ impl<G: Send + 'static> HandshakeThread<G> {
     /// Waits for connections to become readable, and queues them.
     fn wait(&mut self) {
         let zero = rustix::time::Timespec { tv_sec: 0, tv_nsec: 0 };
-        let sweep = rustix::time::Timespec { tv_nsec: SWEEP.as_nanos() as i64, ..zero };
-        let limit = match (self.begun.is_empty() && self.fresh.is_empty(), self.callers.is_empty()) {
+        let sweep = rustix::time::Timespec { tv_nsec: SWEEP_INTERVAL.as_nanos() as i64, ..zero };
+        let limit = match (self.in_progress.is_empty() && self.unstarted.is_empty(), self.callers.is_empty())
+        {
             (false, _) => Some(&zero),
             (true, false) => Some(&sweep),
             (true, true) => None,
@@ -276,57 +279,58 @@ impl<G: Send + 'static> HandshakeThread<G> {
             Err(error) => panic!("handshakes cannot be waited for: {error}"),
         };
         for event in events {
-            let (name, flags) = (event.data.u64(), event.flags);
-            if name == WAKE {
+            let (token, flags) = (event.data.u64(), event.flags);
+            if token == WAKE_TOKEN {
                 // The waking thread has queued its work before it writes to the eventfd.
                 let _ = rustix::io::read(&self.queue.wake_event, &mut [0; 8]);
                 continue;
             }
-            let Some(caller) = self.callers.get_mut(&name) else { continue };
+            let Some(caller) = self.callers.get_mut(&token) else { continue };
             caller.is_gone |= flags.intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR);
             // A connection that is already queued is drained when its turn comes.
-            if let Some(since) = caller.awaited.take() {
+            if let Some(since) = caller.waiting_since.take() {
                 caller.timeout = caller.timeout.saturating_sub(since.elapsed());
-                if caller.channel.is_some() { &mut self.begun } else { &mut self.fresh }.push_back(name);
+                if caller.channel.is_some() { &mut self.in_progress } else { &mut self.unstarted }
+                    .push_back(token);
             }
         }
     }
 
     fn take_new(&mut self) {
         while let Some((socket, opening, tag)) = self.queue.waiting.pop() {
-            self.last_name += 1;
-            let name = EventData::new_u64(self.last_name);
-            if let Err(error) = epoll::add(&self.epoll, &socket, name, WATCHED) {
+            self.last_token += 1;
+            let token = EventData::new_u64(self.last_token);
+            if let Err(error) = epoll::add(&self.epoll, &socket, token, WATCHED) {
                 self.queue.report(&self.on_finished, tag, Err(HandshakeError::System(error.into())));
                 continue;
             }
-            let timeout = if opening == Opening::Either { self.detection } else { TIMEOUT };
-            let awaited = Some(Instant::now());
+            let timeout = if opening == Opening::Either { self.detection_timeout } else { TIMEOUT };
+            let waiting_since = Some(Instant::now());
             let caller = Caller {
                 socket,
                 tag: Some(tag),
                 channel: None,
                 opening,
                 timeout,
-                awaited,
+                waiting_since,
                 is_gone: false,
                 received_bytes: 0,
             };
-            self.callers.insert(self.last_name, caller);
+            self.callers.insert(self.last_token, caller);
         }
     }
 
-    fn step(&mut self, name: u64) {
-        let Some(caller) = self.callers.get_mut(&name) else { return };
+    fn step(&mut self, token: u64) {
+        let Some(caller) = self.callers.get_mut(&token) else { return };
         match caller.step(&self.credentials, &mut self.buffer) {
-            Ok(Poll::Pending) => caller.awaited = Some(Instant::now()),
-            result => self.finish(name, result.map(drop)),
+            Ok(Poll::Pending) => caller.waiting_since = Some(Instant::now()),
+            result => self.finish(token, result.map(drop)),
         }
     }
 
     /// Ends a handshake: hands the connection over, or rejects it.
-    fn finish(&mut self, name: u64, result: Result<(), HandshakeError>) {
-        let Some(mut caller) = self.callers.remove(&name) else { return };
+    fn finish(&mut self, token: u64, result: Result<(), HandshakeError>) {
+        let Some(mut caller) = self.callers.remove(&token) else { return };
         let Some(tag) = caller.tag.take() else {
             self.queue.callers.fetch_sub(1, SeqCst);
             return;
@@ -356,8 +360,8 @@ impl<G: Send + 'static> HandshakeThread<G> {
                 let may_read = matches!(error, HandshakeError::Refused(_));
                 (self.on_finished)(tag, Err(error));
                 if may_read && shutdown(&caller.socket, Shutdown::Write).is_ok() {
-                    (caller.timeout, caller.awaited) = (FAREWELL, Some(Instant::now()));
-                    self.callers.insert(name, caller);
+                    (caller.timeout, caller.waiting_since) = (ALERT_TIMEOUT, Some(Instant::now()));
+                    self.callers.insert(token, caller);
                 } else {
                     self.queue.callers.fetch_sub(1, SeqCst);
                 }
@@ -376,7 +380,7 @@ impl<G: Send + 'static> HandshakeThread<G> {
         }
     }
 
-    /// On another thread: a resolver may hang for half a minute.
+    /// Checks the reverse DNS name on another thread, because a resolver may hang for 30 s.
     fn look_up(&self, tag: G, greeted: Greeted, certificate: Vec<u8>, host: HostCheck) {
         let (queue, on_finished) = (Arc::clone(&self.queue), Arc::clone(&self.on_finished));
         // Send the tag only after the thread has started: if spawning fails, the tag is needed here to report the error.
@@ -401,16 +405,16 @@ impl<G: Send + 'static> HandshakeThread<G> {
 
     /// Ends the handshakes that have timed out.
     fn sweep(&mut self) {
-        if self.swept.elapsed() < SWEEP {
+        if self.swept.elapsed() < SWEEP_INTERVAL {
             return;
         }
         self.swept = Instant::now();
         let is_late =
-            |caller: &Caller<G>| caller.awaited.is_some_and(|since| since.elapsed() > caller.timeout);
+            |caller: &Caller<G>| caller.waiting_since.is_some_and(|since| since.elapsed() > caller.timeout);
         let late: Vec<u64> =
-            self.callers.iter().filter(|(_, caller)| is_late(caller)).map(|(name, _)| *name).collect();
-        for name in late {
-            self.finish(name, Err(HandshakeError::Slow));
+            self.callers.iter().filter(|(_, caller)| is_late(caller)).map(|(token, _)| *token).collect();
+        for token in late {
+            self.finish(token, Err(HandshakeError::Slow));
         }
     }
 }
@@ -440,7 +444,7 @@ impl<G> Caller<G> {
             if self.is_gone {
                 return Err(HandshakeError::Gone);
             }
-            // With a lookup the host is checked after the handshake, for this thread must not wait.
+            // A check that needs a DNS lookup comes after the handshake, because this thread must not block.
             let checks = credentials.keys().hosts;
             let check = || host_check(&self.socket, credentials).ok_or(HandshakeError::Gone);
             let host = (checks.of_callers && !checks.looks_up).then(check).transpose()?;
@@ -452,7 +456,7 @@ impl<G> Caller<G> {
             let count = match recv(&self.socket, &mut *buffer, RecvFlags::DONTWAIT) {
                 Ok((0, _)) => return Err(HandshakeError::Gone),
                 Ok((count, _)) => count,
-                Err(Errno::AGAIN) if self.push() => return Ok(Poll::Pending),
+                Err(Errno::AGAIN) if self.send_unsent() => return Ok(Poll::Pending),
                 Err(Errno::INTR) => continue,
                 Err(_) => return Err(HandshakeError::Gone),
             };
@@ -465,20 +469,20 @@ impl<G> Caller<G> {
                 // The client was rejected; discard its input.
                 continue;
             };
-            let state = channel.shake(&buffer[..count]);
-            let is_sent = self.push();
+            let state = channel.handshake(&buffer[..count]);
+            let is_sent = self.send_unsent();
             match state {
                 Err(error) => return Err(HandshakeError::Refused(error)),
                 Ok(_) if !is_sent => return Err(HandshakeError::Gone),
-                Ok(ChannelState::Open | ChannelState::Over) => return Ok(Poll::Ready(())),
-                Ok(ChannelState::Shaking) => {}
+                Ok(ChannelState::Open | ChannelState::Closed) => return Ok(Poll::Ready(())),
+                Ok(ChannelState::Handshaking) => {}
             }
         }
     }
 
     /// Sends as much pending output as the socket accepts. False if the connection is broken.
-    fn push(&mut self) -> bool {
+    fn send_unsent(&mut self) -> bool {
         let Some(channel) = &mut self.channel else { return true };
-        channel.unsent.is_empty() || stream::push(&mut Descriptor::new(&self.socket), channel)
+        channel.unsent.is_empty() || stream::send_unsent(&mut Descriptor::new(&self.socket), channel)
     }
 }

@@ -9,7 +9,7 @@ use crate::provider;
 use rustls::NamedGroup;
 use std::task::Poll;
 
-/// The first byte of a record with a handshake in it.
+/// The content type of a handshake record, which is its first byte.
 pub(crate) const HANDSHAKE: u8 = 0x16;
 
 /// Bytes of a plaintext record's content (RFC 8446, 5.1). A longer ClientHello is not awaited.
@@ -23,7 +23,8 @@ const KEY_SHARE: &[u8] = &[0, 51];
 /// Bytes of a ClientHello's version and random number.
 const FIXED_BYTES: usize = 2 + 32;
 
-/// Records of one ClientHello that are joined. They are joined again whenever more bytes arrive.
+/// The most records that a ClientHello may span. The limit bounds the work, because they are parsed again
+/// whenever more bytes arrive.
 const RECORDS_MAX: usize = 32;
 
 /// The group for a connection that begins with `received`: the fastest with a key share, or else the fastest

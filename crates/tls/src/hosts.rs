@@ -17,7 +17,7 @@ pub(crate) struct HostCheck {
     pub(crate) address: IpAddr,
     /// The host names that were dialled; the certificate may match these too.
     pub(crate) called: Vec<String>,
-    /// Without such a name, accept the address's reverse DNS name. The lookup blocks.
+    /// Also accept the address's reverse DNS name, if no name was dialled. The lookup blocks.
     pub(crate) looks_up: bool,
     /// The prefix of the configuration keys.
     pub(crate) prefix: &'static str,
@@ -39,7 +39,7 @@ pub(crate) fn names_any(certificate: &Certificate<'_>, hosts: &[String]) -> bool
 }
 
 impl HostCheck {
-    /// The error lists the hosts of which it should have named one.
+    /// Checks that the certificate names the peer. The error lists the hosts that would have been accepted.
     pub(crate) fn find(&self, certificate: &[u8]) -> Result<(), Vec<String>> {
         let certificate = Certificate::parse(certificate);
         let names =
@@ -48,10 +48,10 @@ impl HostCheck {
         let mut hosts = vec![address.to_string()];
         hosts.extend(self.called.iter().filter(|host| host.parse::<IpAddr>().is_err()).cloned());
         let members = &self.members.hosts;
-        let is_here = |host: &String| names(host) && addresses(host).any(|found| found == address);
+        let is_at_address = |host: &String| names(host) && addresses(host).any(|found| found == address);
         let is_member = || match self.members.at_any_address {
             true => certificate.as_ref().is_some_and(|certificate| names_any(certificate, members)),
-            false => self.looks_up && members.iter().any(is_here),
+            false => self.looks_up && members.iter().any(is_at_address),
         };
         if hosts.iter().any(names) || is_member() {
             return Ok(());

@@ -1,7 +1,8 @@
-//! zkfast's connections, plain or TLS, with Java's key stores and its rules for certificates (`identity`). [`Stream`]
-//! is an accepted connection, which [`Handshakes`] secures on its own threads with the configured [`Credentials`].
-//! [`SharedStream`] connects two servers, and `quorum` authenticates them. The crate does not decode requests or decide
-//! on permissions.
+//! zkfast's connections, plain or TLS, with Java's key stores and Java's rules for certificates (`identity`).
+//!
+//! A [`Stream`] is a client's connection. [`Handshakes`] runs its TLS handshake on a separate thread, with
+//! the configured [`Credentials`]. A [`SharedStream`] connects two servers, and `quorum` authenticates them.
+//! The crate does not decode requests or decide on permissions.
 #![forbid(unsafe_code)]
 
 pub mod admin;

@@ -3,14 +3,14 @@
 /// The position within the current message.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct MessageCursor {
-    /// How many bytes of the length have passed.
+    /// How many bytes of the 4-byte length prefix have been seen.
     length_bytes: usize,
     /// Those bytes as a big-endian number. After all 4, the bytes of the body that are still to come.
     remaining: usize,
 }
 
 impl MessageCursor {
-    /// Passes over the leading bytes that belong to the current message, and returns their number.
+    /// Consumes the leading bytes that belong to the current message, and returns their number.
     pub(crate) fn advance(&mut self, bytes: &[u8]) -> usize {
         let (length, body) = bytes.split_at(bytes.len().min(size_of::<u32>() - self.length_bytes));
         self.length_bytes += length.len();

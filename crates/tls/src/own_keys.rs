@@ -1,10 +1,11 @@
 //! The keys of the key store, and which of them a handshake uses.
 //!
-//! As Java's PKIX key manager does, each handshake takes the best one that the peer can verify: valid now, and meant for the role.
-//! So a store may keep the alias from before a renewal, or have one for each role or key type.
+//! As Java's PKIX key manager does, each handshake uses the best key that the peer can verify: valid now, and
+//! meant for the role. So a store may keep the alias from before a renewal, or have one for each role or key
+//! type.
 
 use crate::{
-    algorithms::{GOOD_KEYS, PublicKey},
+    algorithms::{GOOD_KEYS, PublicKey, SCHEMES},
     identity::{
         der::{encode, tag},
         names,
@@ -13,7 +14,6 @@ use crate::{
     },
     provider::signing_key,
     stores::{self, KeyEntry, StoreError},
-    verifier,
 };
 use rustls::{
     SignatureScheme, SupportedCipherSuite,
@@ -25,7 +25,7 @@ use std::{cmp::Reverse, sync::Arc};
 use time::OffsetDateTime;
 use zkfast_config::{ConfigError, tls::StoreKeys};
 
-/// The usable keys of a store: one at least.
+/// The usable keys of a store. There is at least one.
 #[derive(Debug)]
 pub(crate) struct OwnKeys(Vec<OwnKey>);
 
@@ -41,10 +41,11 @@ struct OwnKey {
 }
 
 impl OwnKeys {
-    /// Keys that cannot be used are left out with a warning, if another one can.
+    /// Loads the keys of a store. An unusable key is skipped with a warning, if another key is usable.
     ///
-    /// A certificate outside its dates is a reason to fail only if `must_be_valid`. It admits nobody, the clock may be wrong, and
-    /// a peer that has it in its trust store does not check its dates.
+    /// An expired or not yet valid certificate is an error only if `must_be_valid`. It grants no access to
+    /// this server, the clock may be wrong, and a peer that has it in its trust store does not check its
+    /// dates.
     pub(crate) fn new(
         store: &StoreKeys,
         entries: Vec<KeyEntry>,
@@ -81,16 +82,17 @@ impl OwnKeys {
         Ok(keys)
     }
 
-    /// Whether one of them is within its dates now.
+    /// Whether any key's certificate is valid now.
     pub(crate) fn has_valid(&self) -> bool {
         let now = OffsetDateTime::now_utc();
         self.0.iter().any(|key| key.is_valid(now))
     }
 
-    /// Of equally good keys, the first in the store.
+    /// The best key for a peer that accepts these `schemes` and `issuers`. Of equally good keys, the first in
+    /// the store wins.
     fn best(&self, role: TlsRole, schemes: &[SignatureScheme], issuers: &[&[u8]]) -> &Arc<CertifiedKey> {
         let now = OffsetDateTime::now_utc();
-        let merit = |key: &&OwnKey| {
+        let rank = |key: &&OwnKey| {
             let fits_role = if role == TlsRole::Client { key.is_for_clients } else { key.is_for_servers };
             let is_trusted = key.issuers.iter().any(|issuer| issuers.contains(&&issuer[..]));
             Reverse((
@@ -100,13 +102,13 @@ impl OwnKeys {
                 is_trusted,
             ))
         };
-        &self.0.iter().min_by_key(merit).expect("one at least").certified
+        &self.0.iter().min_by_key(rank).expect("one at least").certified
     }
 
     /// The keys that handshakes use now: the best one for each role and signature scheme.
     pub(crate) fn in_use(&self) -> Vec<&Arc<CertifiedKey>> {
         let mut used: Vec<&Arc<CertifiedKey>> = Vec::new();
-        for scheme in verifier::schemes() {
+        for (scheme, _) in SCHEMES {
             for key in [TlsRole::Server, TlsRole::Client].map(|role| self.best(role, &[scheme], &[])) {
                 if !used.iter().any(|other| Arc::ptr_eq(other, key)) {
                     used.push(key);
@@ -116,12 +118,12 @@ impl OwnKeys {
         used
     }
 
-    /// Whether one of them can serve a handshake with this suite.
-    pub(crate) fn fits(&self, suite: SupportedCipherSuite) -> bool {
+    /// Whether any key can serve a handshake with this suite.
+    pub(crate) fn supports_suite(&self, suite: SupportedCipherSuite) -> bool {
         self.0.iter().any(|key| suite.usable_for_signature_algorithm(key.certified.key.algorithm()))
     }
 
-    /// Whether this is the certificate of one of them.
+    /// Whether this is the certificate of one of the keys.
     pub(crate) fn has(&self, certificate: &[u8]) -> bool {
         self.0.iter().any(|key| *key.certified.cert[0] == *certificate)
     }
@@ -169,7 +171,7 @@ impl OwnKey {
         let invalid = |dates: String, fix| {
             ConfigError::new(format!("the certificate {subject} ('{alias}') {dates}"), fix)
         };
-        let untimely = if now > end {
+        let date_error = if now > end {
             Some(invalid(
                 format!("was valid until {}", end.date()),
                 "Renew it, or remove it if it is renewed.",
@@ -187,7 +189,7 @@ impl OwnKey {
             .filter_map(|der| Some(encode(tag::SEQUENCE, Certificate::parse(der)?.issuer)))
             .collect();
         let certified = Arc::new(CertifiedKey::new(chain, key));
-        Ok((Self { certified, begin, end, is_for_clients, is_for_servers, issuers }, untimely))
+        Ok((Self { certified, begin, end, is_for_clients, is_for_servers, issuers }, date_error))
     }
 
     fn is_valid(&self, now: OffsetDateTime) -> bool {

@@ -29,10 +29,10 @@ const P521_BYTES: usize = 66;
 /// TLS 1.2, Java presents a P-521 certificate only to a peer that offers that group.
 static GROUPS: [&dyn SupportedKxGroup; 4] = [X25519, SECP256R1, SECP384R1, &P521Group];
 
-/// The operator's choice among them. As in Java, it holds for the whole process.
+/// The groups that the operator allows. As in Java, the setting applies to the whole process.
 static ALLOWED_GROUPS: OnceLock<Vec<&dyn SupportedKxGroup>> = OnceLock::new();
 
-/// Allows only the groups with these names of Java's. Call it before any credentials are loaded.
+/// Allows only the groups with these Java names. Call it before any credentials are loaded.
 pub fn allow_groups(names: &[String]) {
     let is_named = |group: &&dyn SupportedKxGroup| {
         names.iter().any(|name| name.eq_ignore_ascii_case(group.name().as_str().unwrap_or_default()))
@@ -61,7 +61,7 @@ pub(crate) fn versions(keys: &TlsKeys) -> Vec<&'static SupportedProtocolVersion>
 
 /// A signer for `key`; `None` unless that is the private half of `public`.
 pub(crate) fn signing_key(key: &PrivateKeyDer<'_>, public: PublicKey<'_>) -> Option<Arc<dyn SigningKey>> {
-    let bare = match key {
+    let inner_key = match key {
         PrivateKeyDer::Pkcs8(_) => {
             let mut fields = Elements::new(key.secret_der()).open(tag::SEQUENCE)?;
             let (_version, _algorithm) = (fields.next(), fields.next());
@@ -71,10 +71,10 @@ pub(crate) fn signing_key(key: &PrivateKeyDer<'_>, public: PublicKey<'_>) -> Opt
     };
     let key = match public {
         PublicKey::Rsa { is_for_pss, .. } => {
-            let key = any_supported_type(&PrivateKeyDer::Pkcs1(bare.into())).ok()?;
+            let key = any_supported_type(&PrivateKeyDer::Pkcs1(inner_key.into())).ok()?;
             if is_for_pss { Arc::new(PssKey(key)) } else { key }
         }
-        PublicKey::Ec(curve, point) => ec_key(bare, curve, point)?,
+        PublicKey::Ec(curve, point) => ec_key(inner_key, curve, point)?,
         PublicKey::Ed25519(_) => any_supported_type(key).ok()?,
     };
     let signer = key.choose_scheme(&SCHEMES.map(|(scheme, _)| scheme))?;
@@ -95,8 +95,8 @@ fn ec_key(der: &[u8], curve: Curve, point: &[u8]) -> Option<Arc<dyn SigningKey>>
         return Some(Arc::new(P521Key(p521::ecdsa::SigningKey::from_slice(&secret).ok()?)));
     }
     let public = encode(tag::CONTEXT_0 + 1, &encode(tag::BIT_STRING, &[&[0], point].concat()));
-    let whole = [encode(tag::INTEGER, &[1]), encode(tag::OCTET_STRING, &secret), public].concat();
-    any_supported_type(&PrivateKeyDer::Sec1(encode(tag::SEQUENCE, &whole).into())).ok()
+    let sec1 = [encode(tag::INTEGER, &[1]), encode(tag::OCTET_STRING, &secret), public].concat();
+    any_supported_type(&PrivateKeyDer::Sec1(encode(tag::SEQUENCE, &sec1).into())).ok()
 }
 
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@ pub(crate) fn reason(error: &Error) -> String {
         Error::NoCertificatesPresented => "it shows no certificate, and clientAuth needs one. Java withholds one whose authority is \
                                            not in this server's trust store, or that is signed with SHA-1 or SHA-224"
             .to_owned(),
-        Error::AlertReceived(alert) => alerted(*alert),
+        Error::AlertReceived(alert) => describe_alert(*alert),
         Error::PeerIncompatible(
             PeerIncompatible::Tls12NotOffered
             | PeerIncompatible::Tls12NotOfferedOrEnabled
@@ -52,12 +52,12 @@ pub(crate) fn reason(error: &Error) -> String {
     }
 }
 
-/// The same for an error of a stream that rustls runs itself.
+/// Describes an I/O error for the log, including a TLS error that `rustls::Stream` has wrapped in it.
 pub fn io_reason(error: &io::Error) -> String {
     error.get_ref().and_then(|inner| inner.downcast_ref()).map_or_else(|| error.to_string(), reason)
 }
 
-fn alerted(alert: AlertDescription) -> String {
+fn describe_alert(alert: AlertDescription) -> String {
     let meaning = match alert {
         AlertDescription::BadCertificate => {
             "the certificate shown to it names neither this host's address nor its reverse DNS name, or none was shown"

@@ -12,8 +12,8 @@ use crate::{
     identity::{
         der::{Elements, encode, tag},
         names::{self, Canonical},
-        pkix::{Defect, Profile, Rejection},
-        x509::{X509Extension, bits, moment},
+        pkix::{Defect, ParsedCertificate, Rejection},
+        x509::{X509Extension, bits, parse_time},
     },
     stores::{STORE_BYTES_MAX, StoreError},
 };
@@ -45,7 +45,7 @@ struct RevocationList {
     algorithm: Algorithm,
     signed: Vec<u8>,
     signature: Vec<u8>,
-    /// The key that was found to have signed it, so that a long list is hashed once.
+    /// The public key that has verified the signature, cached so that a long list is hashed only once.
     signer: OnceLock<Vec<u8>>,
 }
 
@@ -66,7 +66,7 @@ enum PointName {
 }
 
 impl Revocations {
-    /// The lists in the file that `<prefix>crl.location` names: one at least.
+    /// Reads the lists in the file that `<prefix>crl.location` names. There must be at least one.
     pub(crate) fn read(path: &Path, prefix: &str) -> Result<Self, ConfigError> {
         let key = format!("{prefix}crl.location");
         let refused = |what: String, fix| {
@@ -83,18 +83,18 @@ impl Revocations {
     /// `signers` are validated certificates with the issuer's name.
     pub(crate) fn check(
         &self,
-        signers: &[&Profile<'_>],
-        profile: &Profile<'_>,
+        signers: &[&ParsedCertificate<'_>],
+        parsed: &ParsedCertificate<'_>,
         now: OffsetDateTime,
     ) -> Result<(), Rejection> {
-        let name = names::canonical(profile.fields.issuer);
+        let name = names::canonical(parsed.fields.issuer);
         let lists = || self.lists.iter().filter(|list| list.issuer == name);
-        let (key, issuer) = (&self.key, names::logged(profile.fields.issuer));
-        if lists().any(|list| list.serials.contains(unsigned(profile.fields.serial))) {
-            return Err(profile.refusal(Defect::Revoked, &format!("is revoked, says {key}: issue a new one")));
+        let (key, issuer) = (&self.key, names::logged(parsed.fields.issuer));
+        if lists().any(|list| list.serials.contains(unsigned(parsed.fields.serial))) {
+            return Err(parsed.refusal(Defect::Revoked, &format!("is revoked, says {key}: issue a new one")));
         }
         let covering = lists().filter(|list| {
-            list.scope.covers(profile) && signers.iter().any(|signer| list.is_signed_by(signer))
+            list.scope.covers(parsed) && signers.iter().any(|signer| list.is_signed_by(signer))
         });
         let rest = match covering.map(|list| list.next_update).max() {
             Some(end) if now <= end => return Ok(()),
@@ -107,7 +107,7 @@ impl Revocations {
                  either its full one or the one of the distribution point that the certificate names"
             ),
         };
-        Err(profile.refusal(Defect::Other, &rest))
+        Err(parsed.refusal(Defect::Other, &rest))
     }
 }
 
@@ -140,21 +140,21 @@ impl RevocationList {
         let mut fields = Elements::new(signed.content);
         let (_version, _algorithm) = (fields.number(), fields.content(tag::SEQUENCE)?);
         let issuer = fields.content(tag::SEQUENCE)?;
-        let (_this_update, next_update) = (moment(&mut fields)?, moment(&mut fields)?);
-        let none = Elements::new(&[]);
-        let (mut entries, mut serials) = (fields.open(tag::SEQUENCE).unwrap_or(none), HashSet::new());
+        let (_this_update, next_update) = (parse_time(&mut fields)?, parse_time(&mut fields)?);
+        let empty = Elements::new(&[]);
+        let (mut entries, mut serials) = (fields.open(tag::SEQUENCE).unwrap_or(empty), HashSet::new());
         while !entries.is_empty() {
             let mut entry = entries.open(tag::SEQUENCE)?;
             serials.insert(unsigned(entry.content(tag::INTEGER)?).to_vec());
             let _date = entry.next()?;
-            let extensions = X509Extension::all(entry.open(tag::SEQUENCE).unwrap_or(none))?;
+            let extensions = X509Extension::all(entry.open(tag::SEQUENCE).unwrap_or(empty))?;
             if extensions.iter().any(|extension| extension.is_critical) {
                 return None;
             }
         }
         let mut scope = Scope::default();
         for extension in X509Extension::all(
-            fields.open(tag::CONTEXT_0).map_or(Some(none), |mut list| list.open(tag::SEQUENCE))?,
+            fields.open(tag::CONTEXT_0).map_or(Some(empty), |mut list| list.open(tag::SEQUENCE))?,
         )? {
             match extension.name {
                 ISSUING_POINT => scope = Scope::parse(extension.value, issuer)?,
@@ -173,12 +173,12 @@ impl RevocationList {
         })
     }
 
-    fn is_signed_by(&self, issuer: &Profile<'_>) -> bool {
+    fn is_signed_by(&self, issuer: &ParsedCertificate<'_>) -> bool {
         let has_signed = |key: PublicKey<'_>| key.has_signed(self.algorithm, &self.signed, &self.signature);
         if self.signer.get().is_none() && PublicKey::of(&issuer.fields).is_ok_and(has_signed) {
             self.signer.get_or_init(|| issuer.fields.key.to_vec());
         }
-        issuer.may_sign_lists() && self.signer.get().is_some_and(|key| key == issuer.fields.key)
+        issuer.may_sign_crls() && self.signer.get().is_some_and(|key| key == issuer.fields.key)
     }
 }
 
@@ -198,9 +198,9 @@ fn point_names(fields: &mut Elements<'_>, issuer: &[u8]) -> Vec<PointName> {
 
 /// The distribution points whose list is sufficient for a certificate. Without the extension, the issuer's name is the only one
 /// (RFC 5280, 6.3.3).
-fn points_of(profile: &Profile<'_>) -> Vec<PointName> {
-    let issuer = profile.fields.issuer;
-    let Some(mut extension) = profile.extension(DISTRIBUTION_POINTS) else {
+fn points_of(parsed: &ParsedCertificate<'_>) -> Vec<PointName> {
+    let issuer = parsed.fields.issuer;
+    let Some(mut extension) = parsed.extension(DISTRIBUTION_POINTS) else {
         return vec![PointName::Directory(names::canonical(issuer))];
     };
     let points = extension.value.open(tag::SEQUENCE).into_iter().flatten();
@@ -227,10 +227,10 @@ impl Scope {
         })
     }
 
-    fn covers(&self, profile: &Profile<'_>) -> bool {
-        let is_left_out = if profile.is_authority() { self.is_for_leaves } else { self.is_for_authorities };
+    fn covers(&self, parsed: &ParsedCertificate<'_>) -> bool {
+        let is_left_out = if parsed.is_authority() { self.is_for_leaves } else { self.is_for_authorities };
         let is_named =
-            self.points.is_empty() || points_of(profile).iter().any(|name| self.points.contains(name));
+            self.points.is_empty() || points_of(parsed).iter().any(|name| self.points.contains(name));
         is_named && !is_left_out
     }
 }

@@ -1,15 +1,16 @@
-//! A connection between servers, plain or TLS: the records of [`Stream`](crate::Stream) behind `Read` and `Write`.
+//! A connection between two servers, plain or TLS, with `Read` and `Write`. It shares its TLS code with
+//! [`Stream`](crate::Stream).
 //!
-//! Its socket does not block, and is watched level-triggered: a read leaves no whole record behind. One thread may read a snapshot
-//! while another one writes; with TLS they take turns at a lock, and a plain connection has none.
-//! The methods that take a deadline wait, and are for threads that serve nobody.
+//! The socket is non-blocking and is watched level-triggered, so a read never leaves a whole record buffered.
+//! One thread may read a snapshot while another writes. With TLS they share a lock; a plain connection has
+//! none. The methods with a deadline block, so only helper threads may call them.
 
 use crate::{
     Credentials, HandshakeError, Received, Sent,
-    channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_AT_ONCE, SEALED_BYTES_MAX},
+    channel::{Channel, ChannelState, ENCRYPTED_BYTES_MAX, PLAIN_BYTES_MAX, RECORD_BYTES_MAX},
     hello::HANDSHAKE,
     scratch::Scratch,
-    stream::{Descriptor, open, push, seal},
+    stream::{Descriptor, receive_decrypted, send_encrypted, send_unsent},
 };
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::{
@@ -21,12 +22,12 @@ use std::{
     time::Instant,
 };
 
-/// Bytes that one write seals at most, so that a turn stays short.
+/// The most bytes that one write encrypts, so that a turn stays short.
 const WRITE_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
-    /// Where the slices of a write are put together, so that they share records.
-    static GATHERED: RefCell<Scratch> = RefCell::new(Scratch::new(SEALED_AT_ONCE));
+    /// The slices of a write are gathered here, so that they share TLS records.
+    static GATHERED: RefCell<Scratch> = RefCell::new(Scratch::new(PLAIN_BYTES_MAX));
 }
 
 /// One connection with another server.
@@ -38,8 +39,8 @@ pub struct SharedStream {
 }
 
 impl SharedStream {
-    /// Bytes that the buffer of a read must have.
-    pub const READ_BYTES_MIN: usize = SEALED_BYTES_MAX;
+    /// The minimum size of a read buffer.
+    pub const READ_BYTES_MIN: usize = ENCRYPTED_BYTES_MAX;
 
     /// Creates a stream that is plain until a TLS handshake completes. The socket must be non-blocking.
     pub fn new(socket: TcpStream) -> Self {
@@ -51,7 +52,7 @@ impl SharedStream {
         &self.socket
     }
 
-    /// Whether it speaks TLS.
+    /// Whether the connection uses TLS.
     pub fn is_secure(&self) -> bool {
         self.channel.get().is_some()
     }
@@ -67,19 +68,16 @@ impl SharedStream {
     }
 
     /// Sends encrypted bytes left over from an earlier write. Returns whether any are still pending.
-    ///
-    /// # Errors
-    /// If the connection is broken.
     pub fn push(&self) -> io::Result<bool> {
         let Some(mut channel) = self.channel() else { return Ok(false) };
-        if !channel.unsent.is_empty() && !push(&mut Descriptor::new(&self.socket), &mut channel) {
+        if !channel.unsent.is_empty() && !send_unsent(&mut Descriptor::new(&self.socket), &mut channel) {
             return Err(ErrorKind::BrokenPipe.into());
         }
         Ok(!channel.unsent.is_empty())
     }
 
-    /// Tries `attempt` whenever the socket is ready, until it does not say `WouldBlock`.
-    fn insist<T>(
+    /// Repeats `attempt` whenever the socket is ready, until it returns something other than `WouldBlock`.
+    fn retry_until<T>(
         &self,
         flags: PollFlags,
         deadline: Instant,
@@ -100,20 +98,17 @@ impl SharedStream {
         }
     }
 
-    /// Reads a byte at least, or 0 at the end.
+    /// Reads at least one byte, or returns 0 at the end of the stream.
     ///
     /// # Errors
-    /// `TimedOut` at the deadline, and those of the connection.
+    /// `TimedOut` at the deadline, or an error of the connection.
     pub fn read_by(&self, buffer: &mut [u8], deadline: Instant) -> io::Result<usize> {
-        self.insist(PollFlags::IN, deadline, || { self }.read(buffer))
+        self.retry_until(PollFlags::IN, deadline, || { self }.read(buffer))
     }
 
-    /// Hands all of `bytes` to the socket.
-    ///
-    /// # Errors
-    /// As [`Self::read_by`].
+    /// Writes all of `bytes`. Fails with `TimedOut` at the deadline.
     pub fn write_by(&self, mut bytes: &[u8], deadline: Instant) -> io::Result<()> {
-        self.insist(PollFlags::OUT, deadline, || {
+        self.retry_until(PollFlags::OUT, deadline, || {
             while !bytes.is_empty() {
                 bytes = &bytes[{ self }.write(bytes)?..];
             }
@@ -122,12 +117,9 @@ impl SharedStream {
     }
 
     /// Whether the peer starts with a TLS handshake; `None` if it disconnects without sending anything.
-    ///
-    /// # Errors
-    /// As [`Self::read_by`].
     pub(crate) fn begins_with_tls(&self, deadline: Instant) -> io::Result<Option<bool>> {
         let mut first = [0];
-        let count = self.insist(PollFlags::IN, deadline, || self.socket.peek(&mut first))?;
+        let count = self.retry_until(PollFlags::IN, deadline, || self.socket.peek(&mut first))?;
         Ok((count > 0).then_some(first == [HANDSHAKE]))
     }
 
@@ -139,7 +131,7 @@ impl SharedStream {
     pub fn accept_tls(&self, credentials: &Credentials, deadline: Instant) -> io::Result<Vec<u8>> {
         let host = credentials.host_check(self.socket.peer_addr()?.ip(), &[]);
         let channel = credentials.accept(credentials.keys().hosts.of_callers.then_some(host));
-        self.shake(channel.map_err(refused)?, deadline)
+        self.handshake(channel.map_err(refused)?, deadline)
     }
 
     /// Performs the client side of a handshake with a server that was dialled as one of `hosts`.
@@ -153,17 +145,17 @@ impl SharedStream {
         deadline: Instant,
     ) -> io::Result<Vec<u8>> {
         let channel = credentials.call(self.socket.peer_addr()?.ip(), hosts);
-        self.shake(channel.map_err(refused)?, deadline)
+        self.handshake(channel.map_err(refused)?, deadline)
     }
 
-    fn shake(&self, mut channel: Channel, deadline: Instant) -> io::Result<Vec<u8>> {
+    fn handshake(&self, mut channel: Channel, deadline: Instant) -> io::Result<Vec<u8>> {
         let (mut buffer, mut count) = (vec![0; RECORD_BYTES_MAX], 0);
         loop {
-            let state = channel.shake(&buffer[..count]);
+            let state = channel.handshake(&buffer[..count]);
             let sent = self.write_by(&std::mem::take(&mut channel.unsent), deadline);
             let state = state.map_err(refused)?;
             sent?;
-            if state != ChannelState::Shaking {
+            if state != ChannelState::Handshaking {
                 break;
             }
             count = self.read_by(&mut buffer, deadline)?;
@@ -197,7 +189,7 @@ impl Read for &SharedStream {
         let mut socket = Descriptor::new(&self.socket);
         let mut taken = 0;
         while channel.failure.is_none() {
-            match open(&mut socket, &mut channel, &mut buffer[taken..]) {
+            match receive_decrypted(&mut socket, &mut channel, &mut buffer[taken..]) {
                 Received::Bytes(count) => taken += count,
                 Received::Nothing if taken == 0 => return Err(ErrorKind::WouldBlock.into()),
                 Received::Nothing | Received::End => break,
@@ -206,7 +198,7 @@ impl Read for &SharedStream {
                 break;
             }
         }
-        if channel.state == ChannelState::Over {
+        if channel.state == ChannelState::Closed {
             // Make the kernel report this end of the stream as an event too.
             let _ = self.socket.shutdown(Shutdown::Read);
         }
@@ -214,7 +206,7 @@ impl Read for &SharedStream {
     }
 }
 
-/// With TLS a write may leave a piece behind: see [`SharedStream::push`].
+/// With TLS, a write may leave encrypted bytes buffered. [`SharedStream::push`] or `flush` sends them.
 impl Write for &SharedStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.is_secure() {
@@ -227,17 +219,17 @@ impl Write for &SharedStream {
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let Some(mut channel) = self.channel() else { return (&self.socket).write_vectored(slices) };
         let mut socket = Descriptor::new(&self.socket);
-        let mut pieces = slices.iter().flat_map(|slice| slice.chunks(SEALED_AT_ONCE)).peekable();
+        let mut pieces = slices.iter().flat_map(|slice| slice.chunks(PLAIN_BYTES_MAX)).peekable();
         let mut taken = 0;
         GATHERED.with_borrow_mut(|gathered| {
             while pieces.peek().is_some() && taken < WRITE_BYTES_MAX {
                 let mut length = 0;
-                while let Some(piece) = pieces.next_if(|piece| length + piece.len() <= SEALED_AT_ONCE) {
+                while let Some(piece) = pieces.next_if(|piece| length + piece.len() <= PLAIN_BYTES_MAX) {
                     gathered[length..][..piece.len()].copy_from_slice(piece);
                     length += piece.len();
                 }
                 // A chunk of this size is accepted entirely or not at all.
-                match seal(&mut socket, &mut channel, &gathered[..length]) {
+                match send_encrypted(&mut socket, &mut channel, &gathered[..length]) {
                     Sent::Bytes(0) if taken == 0 => return Err(ErrorKind::WouldBlock.into()),
                     Sent::Bytes(0) => break,
                     Sent::Bytes(count) => taken += count,

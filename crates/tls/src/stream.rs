@@ -5,7 +5,7 @@
 //! to transfer bytes.
 
 use crate::{
-    channel::{Channel, ChannelState, RECORD_BYTES_MAX, SEALED_BYTES_MAX},
+    channel::{Channel, ChannelState, ENCRYPTED_BYTES_MAX, RECORD_BYTES_MAX},
     reasons::reason,
     scratch::Scratch,
 };
@@ -28,7 +28,7 @@ const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
 thread_local! {
     /// The record buffer shared by all TLS connections of a thread.
-    static RECORDS: RefCell<Scratch> = RefCell::new(Scratch::new(SEALED_BYTES_MAX));
+    static RECORDS: RefCell<Scratch> = RefCell::new(Scratch::new(ENCRYPTED_BYTES_MAX));
 }
 
 /// One connection.
@@ -39,7 +39,7 @@ pub struct Stream {
     channel: Option<Box<Channel>>,
 }
 
-/// A socket, which does not block.
+/// A non-blocking socket and its readiness state.
 #[derive(Debug)]
 pub(crate) struct Descriptor<S = OwnedFd> {
     socket: S,
@@ -58,7 +58,7 @@ pub enum Received {
     Bytes(usize),
     /// No data now. With TLS there may still be more to read: check [`Stream::has_input`].
     Nothing,
-    /// The other side has ended, or the connection is broken.
+    /// The peer has closed the connection, or it is broken.
     End,
 }
 
@@ -87,7 +87,7 @@ impl Stream {
     pub(crate) fn secure(socket: OwnedFd, channel: Box<Channel>) -> Self {
         let mut socket = Descriptor::new(socket);
         // The kernel sends no event for input that the handshake has already read.
-        socket.has_input = channel.has_early() || channel.state == ChannelState::Over;
+        socket.has_input = channel.has_early() || channel.state == ChannelState::Closed;
         Self { socket, channel: Some(channel) }
     }
 
@@ -101,14 +101,17 @@ impl Stream {
         }
     }
 
-    /// Whether it speaks TLS.
+    /// Whether the connection uses TLS.
     pub fn is_secure(&self) -> bool {
         self.channel.is_some()
     }
 
     /// Records readiness events. Returns whether a full socket has become writable.
     pub fn note_ready(&mut self, flags: EventFlags) -> bool {
-        self.socket.note_ready(flags)
+        let (socket, ends) = (&mut self.socket, EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR);
+        socket.has_end |= flags.intersects(ends);
+        socket.has_input |= flags.intersects(ends | EventFlags::IN);
+        flags.contains(EventFlags::OUT) && std::mem::take(&mut socket.is_full)
     }
 
     /// Whether there may be something to read.
@@ -146,15 +149,16 @@ impl Stream {
         }
         match &mut self.channel {
             None => self.socket.receive(buffer),
-            Some(channel) => open(&mut self.socket, channel, buffer),
+            Some(channel) => receive_decrypted(&mut self.socket, channel, buffer),
         }
     }
 
-    /// Writes once. With TLS as much as the socket takes, and one piece more at most, which then waits here.
+    /// Writes once. With TLS, encrypts piece by piece until the socket is full. The unsent rest of the last
+    /// piece counts as accepted, and is buffered.
     pub fn send(&mut self, bytes: &[u8]) -> Sent {
         match &mut self.channel {
             None => self.socket.send(bytes),
-            Some(channel) => seal(&mut self.socket, channel, bytes),
+            Some(channel) => send_encrypted(&mut self.socket, channel, bytes),
         }
     }
 
@@ -170,38 +174,42 @@ impl Stream {
     pub fn finish(&mut self) {
         let Some(channel) = &mut self.channel else { return };
         if channel.unsent.is_empty() && !self.socket.is_full {
-            let mut room = [0; 64];
-            if let Ok(count @ 1..) = channel.seal_end(&mut room) {
+            let mut alert = [0; 64];
+            if let Ok(count @ 1..) = channel.encrypt_close_notify(&mut alert) {
                 // If the alert cannot be sent, closing the connection signals the end anyway.
-                self.socket.send(&room[..count]);
+                self.socket.send(&alert[..count]);
             }
         }
     }
 }
 
 /// Reads records and decrypts them into `buffer`.
-pub(crate) fn open(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, buffer: &mut [u8]) -> Received {
+pub(crate) fn receive_decrypted(
+    socket: &mut Descriptor<impl AsFd>,
+    channel: &mut Channel,
+    buffer: &mut [u8],
+) -> Received {
     assert!(buffer.len() >= RECORD_BYTES_MAX, "room for a record");
     if channel.has_early() {
         return Received::Bytes(channel.take_early(buffer));
     }
-    if channel.state == ChannelState::Over {
+    if channel.state == ChannelState::Closed {
         return Received::End;
     }
     RECORDS.with_borrow_mut(|records| {
         // Plaintext is shorter than its records, so it fits into the buffer.
-        let most = records.len().min(buffer.len());
-        let kept = channel.restore(&mut records[..most]);
-        let received = socket.receive(&mut records[kept..most]);
+        let capacity = records.len().min(buffer.len());
+        let kept = channel.restore(&mut records[..capacity]);
+        let received = socket.receive(&mut records[kept..capacity]);
         let end = kept + if let Received::Bytes(count) = received { count } else { 0 };
         let mut taken = 0;
-        let opened = channel.open(&records[..end], |bytes| {
+        let decrypted = channel.decrypt(&records[..end], |bytes| {
             buffer[taken..taken + bytes.len()].copy_from_slice(bytes);
             taken += bytes.len();
         });
         // Send any pending alert or response to a key update.
-        let is_sent = channel.unsent.is_empty() || push(socket, channel);
-        if let Err(error) = opened {
+        let is_sent = channel.unsent.is_empty() || send_unsent(socket, channel);
+        if let Err(error) = decrypted {
             log::debug!("a TLS connection ends: {}", reason(&error));
             channel.failure = Some(error);
             return Received::End;
@@ -211,33 +219,38 @@ pub(crate) fn open(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, bu
         }
         if taken > 0 {
             // The kernel sends no event for a close_notify that was read with the data.
-            socket.has_input |= channel.state == ChannelState::Over;
+            socket.has_input |= channel.state == ChannelState::Closed;
             return Received::Bytes(taken);
         }
         match received {
-            _ if channel.state == ChannelState::Over => Received::End,
+            _ if channel.state == ChannelState::Closed => Received::End,
             Received::Bytes(_) => Received::Nothing,
             other => other,
         }
     })
 }
 
-pub(crate) fn seal(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, bytes: &[u8]) -> Sent {
-    if !channel.unsent.is_empty() && !push(socket, channel) {
+/// Encrypts and sends `bytes` until the socket is full.
+pub(crate) fn send_encrypted(
+    socket: &mut Descriptor<impl AsFd>,
+    channel: &mut Channel,
+    bytes: &[u8],
+) -> Sent {
+    if !channel.unsent.is_empty() && !send_unsent(socket, channel) {
         return Sent::Broken;
     }
     let mut taken = 0;
     RECORDS.with_borrow_mut(|records| {
         while taken < bytes.len() && channel.unsent.is_empty() {
-            let (plain_bytes, sealed) = match channel.seal(&bytes[taken..], records) {
+            let (plain_bytes, encrypted) = match channel.encrypt(&bytes[taken..], records) {
                 Ok((plain_bytes, count)) => (plain_bytes, &records[..count]),
                 Err(error) => {
                     log::debug!("a TLS connection ends: {}", reason(&error));
                     return Sent::Broken;
                 }
             };
-            match socket.send(sealed) {
-                Sent::Bytes(count) => channel.unsent.extend_from_slice(&sealed[count..]),
+            match socket.send(encrypted) {
+                Sent::Bytes(count) => channel.unsent.extend_from_slice(&encrypted[count..]),
                 Sent::Broken => return Sent::Broken,
             }
             taken += plain_bytes;
@@ -247,7 +260,7 @@ pub(crate) fn seal(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel, by
 }
 
 /// Sends as much pending output as the socket accepts. False if the connection is broken.
-pub(crate) fn push(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel) -> bool {
+pub(crate) fn send_unsent(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel) -> bool {
     match socket.send(&channel.unsent) {
         Sent::Bytes(count) => {
             channel.unsent.drain(..count);
@@ -263,13 +276,6 @@ pub(crate) fn push(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel) ->
 impl<S: AsFd> Descriptor<S> {
     pub(crate) fn new(socket: S) -> Self {
         Self { socket, has_input: false, has_end: false, is_full: false }
-    }
-
-    fn note_ready(&mut self, flags: EventFlags) -> bool {
-        let ends = EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR;
-        self.has_end |= flags.intersects(ends);
-        self.has_input |= flags.intersects(ends | EventFlags::IN);
-        flags.contains(EventFlags::OUT) && std::mem::take(&mut self.is_full)
     }
 
     fn receive(&mut self, buffer: &mut [u8]) -> Received {
@@ -302,7 +308,8 @@ impl<S: AsFd> Descriptor<S> {
             match write(&self.socket) {
                 Ok(0) => return Sent::Broken,
                 Ok(count) => {
-                    // A short write finds the buffer full just as EAGAIN does, and the kernel notes that we wait.
+                    // A short write finds the buffer full just as EAGAIN does, so the kernel will report when
+                    // the socket is writable.
                     self.is_full = count < bytes;
                     return Sent::Bytes(count);
                 }

@@ -12,10 +12,11 @@ use std::sync::LazyLock;
 /// is 2^-40.
 const LINK_RECORDS_MAX: u64 = 1 << 34;
 
-/// The same suite, for a connection that carries small records for weeks.
-pub(crate) fn lasting(suite: SupportedCipherSuite) -> SupportedCipherSuite {
-    static LASTING: LazyLock<Vec<Tls12CipherSuite>> = LazyLock::new(|| {
-        let lasting = |suite: &SupportedCipherSuite| {
+/// Returns `suite` with its record limit raised to [`LINK_RECORDS_MAX`], for a connection that carries small
+/// records for weeks.
+pub(crate) fn long_lived(suite: SupportedCipherSuite) -> SupportedCipherSuite {
+    static LONG_LIVED: LazyLock<Vec<Tls12CipherSuite>> = LazyLock::new(|| {
+        let long_lived = |suite: &SupportedCipherSuite| {
             let SupportedCipherSuite::Tls12(suite) = *suite else { return None };
             let confidentiality_limit = suite.common.confidentiality_limit.max(LINK_RECORDS_MAX);
             Some(Tls12CipherSuite {
@@ -23,11 +24,11 @@ pub(crate) fn lasting(suite: SupportedCipherSuite) -> SupportedCipherSuite {
                 ..*suite
             })
         };
-        ALL_CIPHER_SUITES.iter().filter_map(lasting).collect()
+        ALL_CIPHER_SUITES.iter().filter_map(long_lived).collect()
     });
-    LASTING
+    LONG_LIVED
         .iter()
-        .find(|lasting| lasting.common.suite == suite.suite())
+        .find(|long_lived| long_lived.common.suite == suite.suite())
         .map_or(suite, SupportedCipherSuite::Tls12)
 }
 

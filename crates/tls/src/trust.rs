@@ -1,4 +1,5 @@
-//! The trust store, and the search for a chain from a certificate to it. `tls/identity/pkix` has the rules for that chain.
+//! The trust store, and the search for a chain from a certificate to it. `identity/pkix/` has the rules for
+//! that chain.
 //!
 //! As in Java, a certificate that is itself in the store is accepted without any check, and a peer may send its other
 //! certificates in any order. Signatures are verified from the trust anchor downwards, so no computation uses an untrusted key.
@@ -7,7 +8,7 @@ use crate::{
     algorithms::{self, Algorithm, GOOD_KEYS, PublicKey},
     identity::{
         names::{self, Canonical},
-        pkix::{self, Defect, Profile, Rejection, TlsRole},
+        pkix::{self, Defect, ParsedCertificate, Rejection, TlsRole},
         x509::Certificate,
     },
     revocations::Revocations,
@@ -23,11 +24,11 @@ const CHAIN_MAX: usize = 10;
 /// Maximum issuer candidates in one search. Certificates with the same name would otherwise be tried in every order.
 const STEPS_MAX: usize = 100;
 
-/// Signatures that one search verifies.
+/// The most signatures that one search verifies.
 const SIGNATURES_MAX: usize = 32;
 
-/// Bytes of the names of authorities that a client is sent. Java takes no handshake message above 32 KiB. Without any names, a client
-/// shows what it has.
+/// The limit on the CA names that are sent to a client, in bytes. Java refuses a handshake message above 32
+/// KiB. Beyond the limit no names are sent, and a client then presents any certificate that it has.
 pub(crate) const HINT_BYTES_MAX: usize = 30_000;
 
 /// The trust settings that certificates are verified against.
@@ -43,7 +44,7 @@ pub(crate) struct Trust {
 }
 
 impl Trust {
-    /// Warns of the authorities in it that cannot be used.
+    /// Indexes the `trusted` certificates, and logs a warning for each unusable one.
     pub(crate) fn new(
         store: &StoreKeys,
         trusted: Vec<CertificateDer<'static>>,
@@ -56,10 +57,10 @@ impl Trust {
                 log::warn!("{file}: a trusted certificate cannot be read and is left out. Import it again.");
                 continue;
             };
-            let usable = Profile::of(&certificate).and_then(|profile| {
+            let usable = ParsedCertificate::of(&certificate).and_then(|parsed| {
                 certificate.check_empty_names()?;
                 key_of(&certificate)?;
-                if profile.is_authority() { profile.check_anchor() } else { Ok(()) }
+                if parsed.is_authority() { parsed.check_anchor() } else { Ok(()) }
             });
             if let Err(refusal) = usable {
                 log::warn!("{file}: peers that rely on one of its entries will be refused: {refusal}.");
@@ -76,17 +77,17 @@ impl Trust {
         Self { key: format!("{}.location", store.name), by_subject, revocations, hints }
     }
 
-    fn named(&self, subject: &Canonical) -> &[CertificateDer<'static>] {
+    fn with_subject(&self, subject: &Canonical) -> &[CertificateDer<'static>] {
         self.by_subject.get(subject).map_or(&[], Vec::as_slice)
     }
 
-    /// The certificate of the store that has issued this one; of several, the one that lasts longest.
+    /// The certificate of the store that has issued this one; of several, the one that expires last.
     pub(crate) fn issuer_of(&self, certificate: &Certificate<'_>) -> Option<Certificate<'_>> {
-        let named = self
-            .named(&names::canonical(certificate.issuer))
-            .iter()
-            .filter_map(|der| Certificate::parse(der));
-        named.filter(|issuer| algorithms::has_issued(issuer, certificate)).max_by_key(|issuer| issuer.end)
+        let issuer_name = names::canonical(certificate.issuer);
+        let candidates = self.with_subject(&issuer_name).iter().filter_map(|der| Certificate::parse(der));
+        candidates
+            .filter(|issuer| algorithms::has_issued(issuer, certificate))
+            .max_by_key(|issuer| issuer.end)
     }
 
     /// Whether `leaf` is accepted in this role, with the `others` that came with it.
@@ -97,28 +98,29 @@ impl Trust {
         role: TlsRole,
         now: OffsetDateTime,
     ) -> Result<(), Rejection> {
-        let is_trusted =
-            |der: &[u8], subject: &Canonical| self.named(subject).iter().any(|trusted| **trusted == *der);
+        let is_trusted = |der: &[u8], subject: &Canonical| {
+            self.with_subject(subject).iter().any(|trusted| **trusted == *der)
+        };
         let certificate = parse(leaf)?;
         key_of(&certificate)?;
         if is_trusted(leaf, &names::canonical(certificate.subject)) {
             return Ok(());
         }
-        let mut shown = vec![Shown::of(&certificate)?];
+        let mut presented = vec![PeerCertificate::of(&certificate)?];
         for der in others {
             // An unparsable certificate may not be needed for the chain.
-            let other = parse(der).and_then(|other| Shown::of(&other));
-            shown.extend(other.ok().filter(|other| !is_trusted(der, &other.subject)));
+            let other = parse(der).and_then(|other| PeerCertificate::of(&other));
+            presented.extend(other.ok().filter(|other| !is_trusted(der, &other.subject)));
         }
         let mut search = Search { trust: self, role, now, steps: 0, signatures: 0, failure: None };
-        if search.extend(&shown, &mut vec![0]) {
+        if search.extend(&presented, &mut vec![0]) {
             return Ok(());
         }
         Err(search.failure.expect("every dead end is noted").1)
     }
 }
 
-/// A certificate that a peer shows.
+/// Parses a certificate that a peer presents.
 pub(crate) fn parse(der: &[u8]) -> Result<Certificate<'_>, Rejection> {
     let text = "its certificate cannot be read as X.509: reissue it";
     let certificate =
@@ -127,7 +129,7 @@ pub(crate) fn parse(der: &[u8]) -> Result<Certificate<'_>, Rejection> {
     Ok(certificate)
 }
 
-/// Its key, if that is supported.
+/// The certificate's public key, if its type is supported.
 pub(crate) fn key_of<'a>(certificate: &Certificate<'a>) -> Result<PublicKey<'a>, Rejection> {
     PublicKey::of(certificate).map_err(|kind| {
         Rejection::of(
@@ -139,16 +141,16 @@ pub(crate) fn key_of<'a>(certificate: &Certificate<'a>) -> Result<PublicKey<'a>,
 }
 
 /// A certificate that came with the handshake.
-struct Shown<'a> {
-    profile: Profile<'a>,
+struct PeerCertificate<'a> {
+    parsed: ParsedCertificate<'a>,
     subject: Canonical,
     issuer: Canonical,
 }
 
-impl<'a> Shown<'a> {
+impl<'a> PeerCertificate<'a> {
     fn of(certificate: &Certificate<'a>) -> Result<Self, Rejection> {
         let [subject, issuer] = [certificate.subject, certificate.issuer].map(names::canonical);
-        Ok(Self { profile: Profile::of(certificate)?, subject, issuer })
+        Ok(Self { parsed: ParsedCertificate::of(certificate)?, subject, issuer })
     }
 }
 
@@ -160,7 +162,7 @@ enum Stage {
     Rules,
 }
 
-/// A depth-first search by names.
+/// A depth-first search for a chain, which follows the issuer names from the leaf to the trust store.
 struct Search<'a> {
     trust: &'a Trust,
     role: TlsRole,
@@ -171,17 +173,17 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Whether a good chain begins with `path`: indexes into `shown`, the leaf first.
-    fn extend(&mut self, shown: &[Shown<'_>], path: &mut Vec<usize>) -> bool {
-        let top = &shown[*path.last().expect("the leaf at least")];
-        let chain: Vec<_> = path.iter().rev().map(|index| &shown[*index].profile).collect();
-        for anchor in self.trust.named(&top.issuer) {
-            match self.check(anchor, &chain, shown) {
+    /// Whether a good chain begins with `path`: indexes into `presented`, the leaf first.
+    fn extend(&mut self, presented: &[PeerCertificate<'_>], path: &mut Vec<usize>) -> bool {
+        let top = &presented[*path.last().expect("the leaf at least")];
+        let chain: Vec<_> = path.iter().rev().map(|index| &presented[*index].parsed).collect();
+        for anchor in self.trust.with_subject(&top.issuer) {
+            match self.check(anchor, &chain, presented) {
                 Ok(()) => return true,
-                Err((stage, refusal)) => self.note(stage, refusal),
+                Err((stage, refusal)) => self.note_failure(stage, refusal),
             }
         }
-        for (index, other) in shown.iter().enumerate() {
+        for (index, other) in presented.iter().enumerate() {
             if other.subject == top.issuer
                 && !path.contains(&index)
                 && path.len() < CHAIN_MAX
@@ -189,7 +191,7 @@ impl Search<'_> {
             {
                 self.steps += 1;
                 path.push(index);
-                if self.extend(shown, path) {
+                if self.extend(presented, path) {
                     return true;
                 }
                 path.pop();
@@ -198,77 +200,88 @@ impl Search<'_> {
         let rest = format!(
             "is signed by no authority of {}: its chain ends at {}. Trust that one, or have the peer show its intermediates too",
             self.trust.key,
-            names::logged(top.profile.fields.issuer)
+            names::logged(top.parsed.fields.issuer)
         );
-        self.note(Stage::Names, shown[0].profile.refusal(Defect::Issuer, &rest));
+        self.note_failure(Stage::Names, presented[0].parsed.refusal(Defect::Issuer, &rest));
         false
     }
 
-    fn note(&mut self, stage: Stage, refusal: Rejection) {
+    fn note_failure(&mut self, stage: Stage, refusal: Rejection) {
         if self.failure.as_ref().is_none_or(|(furthest, _)| stage > *furthest) {
             self.failure = Some((stage, refusal));
         }
     }
 
-    /// `chain` ends with the leaf.
+    /// Verifies the signatures, rules and revocations of `chain`, which leads from below `anchor` to the
+    /// leaf.
     fn check(
         &mut self,
         anchor: &[u8],
-        chain: &[&Profile<'_>],
-        shown: &[Shown<'_>],
+        chain: &[&ParsedCertificate<'_>],
+        presented: &[PeerCertificate<'_>],
     ) -> Result<(), (Stage, Rejection)> {
         let at_signatures = |refusal| (Stage::Signatures, refusal);
-        let anchor = parse(anchor).and_then(|anchor| Profile::of(&anchor)).map_err(at_signatures)?;
+        let anchor =
+            parse(anchor).and_then(|anchor| ParsedCertificate::of(&anchor)).map_err(at_signatures)?;
         let path = [&[&anchor], chain].concat();
         path.windows(2).try_for_each(|link| self.check_signature(link[0], link[1])).map_err(at_signatures)?;
         let checked = pkix::check_chain(&anchor, chain, self.role, self.now).and_then(|()| {
-            (1..path.len()).try_for_each(|index| self.check_revocation(&path[..index], path[index], shown))
+            (1..path.len())
+                .try_for_each(|index| self.check_revocation(&path[..index], path[index], presented))
         });
         checked.map_err(|refusal| (Stage::Rules, refusal))
     }
 
-    /// `above` is the validated chain from the anchor to the issuer of `profile`. The issuer may sign its lists with another key,
-    /// whose certificate is in that chain, in the trust store, or among the `shown` ones.
+    /// `above` is the validated chain from the anchor to the issuer of `parsed`. The issuer may sign its
+    /// lists with another key, whose certificate is in that chain, in the trust store, or among the
+    /// `presented` ones.
     fn check_revocation(
         &mut self,
-        above: &[&Profile<'_>],
-        profile: &Profile<'_>,
-        shown: &[Shown<'_>],
+        above: &[&ParsedCertificate<'_>],
+        parsed: &ParsedCertificate<'_>,
+        presented: &[PeerCertificate<'_>],
     ) -> Result<(), Rejection> {
         let trust = self.trust;
         let Some(lists) = &trust.revocations else { return Ok(()) };
-        let name = names::canonical(profile.fields.issuer);
-        let trusted: Vec<_> =
-            trust.named(&name).iter().filter_map(|der| Profile::of(&parse(der).ok()?).ok()).collect();
+        let name = names::canonical(parsed.fields.issuer);
+        let trusted: Vec<_> = trust
+            .with_subject(&name)
+            .iter()
+            .filter_map(|der| ParsedCertificate::of(&parse(der).ok()?).ok())
+            .collect();
         let in_chain = above.iter().copied().filter(|other| names::canonical(other.fields.subject) == name);
         let signers: Vec<_> = in_chain.chain(&trusted).collect();
-        let Err(refusal) = lists.check(&signers, profile, self.now) else { return Ok(()) };
-        let is_covered = shown.iter().filter(|other| other.subject == name).any(|other| {
-            self.is_valid_signer(above, other) && lists.check(&[&other.profile], profile, self.now).is_ok()
+        let Err(refusal) = lists.check(&signers, parsed, self.now) else { return Ok(()) };
+        let is_covered = presented.iter().filter(|other| other.subject == name).any(|other| {
+            self.is_valid_signer(above, other) && lists.check(&[&other.parsed], parsed, self.now).is_ok()
         });
         if is_covered { Ok(()) } else { Err(refusal) }
     }
 
     /// Whether a certificate of the validated chain `above` has issued `signer`, and has not revoked it.
-    fn is_valid_signer(&mut self, above: &[&Profile<'_>], signer: &Shown<'_>) -> bool {
-        let profile = &signer.profile;
-        profile.check_dates(self.now).is_ok()
-            && profile.check_critical().is_ok()
+    fn is_valid_signer(&mut self, above: &[&ParsedCertificate<'_>], signer: &PeerCertificate<'_>) -> bool {
+        let parsed = &signer.parsed;
+        parsed.check_dates(self.now).is_ok()
+            && parsed.check_critical().is_ok()
             && above.iter().enumerate().any(|(index, issuer)| {
                 self.signatures < SIGNATURES_MAX
                     && names::canonical(issuer.fields.subject) == signer.issuer
-                    && self.check_signature(issuer, profile).is_ok()
-                    && self.check_revocation(&above[..=index], profile, &[]).is_ok()
+                    && self.check_signature(issuer, parsed).is_ok()
+                    && self.check_revocation(&above[..=index], parsed, &[]).is_ok()
             })
     }
 
-    fn check_signature(&mut self, issuer: &Profile<'_>, profile: &Profile<'_>) -> Result<(), Rejection> {
-        let (key, certificate) = (key_of(&issuer.fields)?, &profile.fields);
+    fn check_signature(
+        &mut self,
+        issuer: &ParsedCertificate<'_>,
+        parsed: &ParsedCertificate<'_>,
+    ) -> Result<(), Rejection> {
+        let (key, certificate) = (key_of(&issuer.fields)?, &parsed.fields);
         let algorithm = Algorithm::parse(certificate.signature_algorithm).map_err(|name| {
             let rest = format!(
                 "is signed with {name}, which is not accepted: have it signed with SHA-256 (openssl: -sha256)"
             );
-            profile.refusal(Defect::Other, &rest)
+            parsed.refusal(Defect::Other, &rest)
         })?;
         self.signatures += 1;
         if self.signatures <= SIGNATURES_MAX
@@ -281,6 +294,6 @@ impl Search<'_> {
             self.trust.key,
             names::logged(certificate.issuer)
         );
-        Err(profile.refusal(Defect::Issuer, &rest))
+        Err(parsed.refusal(Defect::Issuer, &rest))
     }
 }

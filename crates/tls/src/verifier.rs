@@ -4,16 +4,16 @@
 //! rustls derives the alert from an error that cannot carry a message. So each connection has its own verifier, which keeps the message.
 
 use crate::{
-    algorithms::SCHEMES,
     hosts::{HostCheck, not_named},
     identity::{
         hosts::is_named,
         pkix::{Defect, Rejection, TlsRole},
     },
+    own_keys::OwnKeys,
     trust::{self, Trust},
 };
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::danger::{ClientCertVerified, ClientCertVerifier},
@@ -36,14 +36,14 @@ pub(crate) struct Verifier {
 }
 
 /// An error that carries the rejection message.
-fn worded(refusal: Rejection) -> Error {
+fn error_with_message(refusal: Rejection) -> Error {
     CertificateError::Other(OtherError(Arc::new(refusal))).into()
 }
 
 impl Verifier {
-    /// The error of a handshake, with the reason if it was this verifier's.
+    /// Replaces a handshake's error by this verifier's message, if this verifier has rejected the peer.
     pub(crate) fn explain(&self, error: Error) -> Error {
-        self.refusal.as_ref().and_then(OnceLock::get).cloned().map_or(error, worded)
+        self.refusal.as_ref().and_then(OnceLock::get).cloned().map_or(error, error_with_message)
     }
 
     fn verify(
@@ -59,14 +59,14 @@ impl Verifier {
         let verified =
             verified.and_then(|()| self.host.as_ref().map_or(Ok(()), |host| host.check(leaf, role)));
         let Err(refusal) = verified else { return Ok(()) };
-        let Some(kept) = &self.refusal else { return Err(worded(refusal)) };
+        let Some(kept) = &self.refusal else { return Err(error_with_message(refusal)) };
         Err(match kept.get_or_init(|| refusal.clone()).defect {
             Defect::Dates => CertificateError::Expired.into(),
             Defect::Issuer => CertificateError::UnknownIssuer.into(),
             Defect::Purpose => CertificateError::InvalidPurpose.into(),
             Defect::Revoked => CertificateError::Revoked.into(),
             Defect::Host => CertificateError::NotValidForName.into(),
-            Defect::Other => worded(refusal),
+            Defect::Other => error_with_message(refusal),
         })
     }
 }
@@ -78,8 +78,9 @@ pub(crate) fn verify_handshake(
     signed: &DigitallySignedStruct,
     is_tls13: bool,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let key =
-        trust::parse(certificate).and_then(|certificate| trust::key_of(&certificate)).map_err(worded)?;
+    let key = trust::parse(certificate)
+        .and_then(|certificate| trust::key_of(&certificate))
+        .map_err(error_with_message)?;
     match key.has_signed_handshake(signed.scheme, is_tls13, message, signed.signature()) {
         true => Ok(HandshakeSignatureValid::assertion()),
         false => Err(CertificateError::BadSignature.into()),
@@ -108,14 +109,39 @@ macro_rules! handshake_signatures {
         }
 
         fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-            $crate::verifier::schemes()
+            $crate::algorithms::SCHEMES.map(|(scheme, _)| scheme).to_vec()
         }
     };
 }
 pub(crate) use handshake_signatures;
 
-pub(crate) fn schemes() -> Vec<SignatureScheme> {
-    SCHEMES.map(|(scheme, _)| scheme).to_vec()
+/// Verifies a server for a local tool, without a trust store and regardless of host name and issuer.
+#[derive(Debug)]
+pub(crate) enum ExpectedServer {
+    /// Every certificate is accepted. The caller must identify the server in another way.
+    Any,
+    /// The server must present the certificate of one of these keys.
+    WithKeys(Arc<OwnKeys>),
+}
+
+impl ServerCertVerifier for ExpectedServer {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        _others: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        match self {
+            Self::WithKeys(keys) if !keys.has(certificate) => {
+                Err(Error::General("it has another certificate than its configuration".to_owned()))
+            }
+            Self::WithKeys(_) | Self::Any => Ok(ServerCertVerified::assertion()),
+        }
+    }
+
+    handshake_signatures!();
 }
 
 impl ClientCertVerifier for Verifier {

@@ -1,27 +1,19 @@
-//! DER (ITU-T X.690), as far as certificates and key stores need it: elements one after the other, none copied.
+//! A reader for the subset of DER (ITU-T X.690) that certificates and key stores need. It copies no bytes.
 //!
 //! Lengths are definite and below 4 GiB, tags are one byte. Nothing panics on bytes,
 //! and no length is trusted.
 
 /// Tags of the elements that are read here.
+#[expect(missing_docs, reason = "the names are those of ASN.1")]
 pub mod tag {
-    /// BOOLEAN.
     pub(crate) const BOOLEAN: u8 = 0x01;
-    /// INTEGER.
     pub(crate) const INTEGER: u8 = 0x02;
-    /// BIT STRING.
     pub const BIT_STRING: u8 = 0x03;
-    /// OCTET STRING.
     pub const OCTET_STRING: u8 = 0x04;
-    /// OBJECT IDENTIFIER.
     pub(crate) const OID: u8 = 0x06;
-    /// UTCTime.
     pub(crate) const UTC_TIME: u8 = 0x17;
-    /// GeneralizedTime.
     pub(crate) const GENERALIZED_TIME: u8 = 0x18;
-    /// SEQUENCE, and SEQUENCE OF.
     pub const SEQUENCE: u8 = 0x30;
-    /// SET, and SET OF.
     pub(crate) const SET: u8 = 0x31;
     /// `[0]` with an element in it.
     pub const CONTEXT_0: u8 = 0xa0;
@@ -38,7 +30,7 @@ pub struct Element<'a> {
     pub tag: u8,
     /// The content bytes.
     pub content: &'a [u8],
-    /// The same with tag and length.
+    /// The whole encoding: tag, length and content.
     pub whole: &'a [u8],
 }
 
@@ -57,7 +49,7 @@ impl<'a> Elements<'a> {
         self.0.is_empty()
     }
 
-    /// The content of the next one, if it has this tag.
+    /// The content of the next element, if it has this tag.
     pub fn content(&mut self, tag: u8) -> Option<&'a [u8]> {
         let mut ahead = *self;
         let element = ahead.next().filter(|element| element.tag == tag)?;
@@ -65,17 +57,17 @@ impl<'a> Elements<'a> {
         Some(element.content)
     }
 
-    /// The content of the next element, if it has this tag.
+    /// A cursor over the children of the next element, if it has this tag.
     pub fn open(&mut self, tag: u8) -> Option<Self> {
         self.content(tag).map(Self)
     }
 
-    /// Whether the next one is a BOOLEAN with this tag, and true. One that is left out is false.
+    /// Reads an optional BOOLEAN with this tag. An absent one is false.
     pub(crate) fn flag(&mut self, tag: u8) -> bool {
         self.content(tag).is_some_and(|value| value != [0])
     }
 
-    /// The next one, if it is an INTEGER from 0 to 2^32 - 1.
+    /// The next element, if it is an INTEGER from 0 to 2^32 - 1.
     pub fn number(&mut self) -> Option<u32> {
         self.tagged_number(tag::INTEGER)
     }
@@ -91,7 +83,6 @@ impl<'a> Elements<'a> {
 impl<'a> Iterator for Elements<'a> {
     type Item = Element<'a>;
 
-    /// The next one, of whatever kind.
     fn next(&mut self) -> Option<Element<'a>> {
         let (&tag, rest) = self.0.split_first()?;
         let (&first, rest) = rest.split_first()?;
@@ -110,7 +101,7 @@ impl<'a> Iterator for Elements<'a> {
     }
 }
 
-/// An element with this content.
+/// Encodes an element with this tag and content.
 pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
     let length = content.len().to_be_bytes();
     let digits = &length[content.len().leading_zeros() as usize / 8..];
@@ -120,7 +111,7 @@ pub(crate) fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
     }
 }
 
-/// An object identifier as people write it, `2.5.4.3`; `None` if it is malformed.
+/// An object identifier in dotted form, such as `2.5.4.3`; `None` if it is malformed.
 pub(crate) fn dotted(oid: &[u8]) -> Option<String> {
     let mut arcs = Vec::new();
     let mut arc: u64 = 0;

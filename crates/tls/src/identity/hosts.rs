@@ -11,7 +11,8 @@ use std::net::IpAddr;
 pub(super) const NAME: u8 = 0x82;
 pub(super) const ADDRESS: u8 = 0x87;
 
-/// Whether it names `host`, which is a name or an address. Its CN counts only where its subjectAltName has neither names nor addresses.
+/// Whether the certificate names `host`, which is a name or an address. Its CN counts only where its
+/// subjectAltName has neither names nor addresses.
 pub fn is_named(certificate: &Certificate<'_>, host: &str) -> bool {
     let common_name = names::attributes(certificate.subject, COMMON_NAME).last();
     certificate
@@ -22,8 +23,10 @@ pub fn is_named(certificate: &Certificate<'_>, host: &str) -> bool {
 fn is_among(entries: Elements<'_>, common_name: Option<&[u8]>, host: &str) -> bool {
     let mut entries = entries.filter(|entry| [NAME, ADDRESS].contains(&entry.tag)).peekable();
     // A final dot only turns off the resolver's search list. Certificates rarely have it (RFC 6066, 3).
-    let is_host =
-        |pattern| fits(pattern, host) || host.strip_suffix('.').is_some_and(|name| fits(pattern, name));
+    let is_host = |pattern| {
+        matches_pattern(pattern, host)
+            || host.strip_suffix('.').is_some_and(|name| matches_pattern(pattern, name))
+    };
     if entries.peek().is_none() {
         return common_name.is_some_and(is_host);
     }
@@ -34,8 +37,8 @@ fn is_among(entries: Elements<'_>, common_name: Option<&[u8]>, host: &str) -> bo
     })
 }
 
-/// One `*` stands for anything without a dot.
-pub(super) fn fits(pattern: &[u8], host: &str) -> bool {
+/// Whether `host` matches `pattern`, in which one `*` stands for any text without a dot.
+pub(super) fn matches_pattern(pattern: &[u8], host: &str) -> bool {
     let (pattern, host) = (String::from_utf8_lossy(pattern).to_ascii_lowercase(), host.to_ascii_lowercase());
     let Some((begin, end)) = pattern.split_once('*') else { return pattern == host };
     host.strip_prefix(begin)

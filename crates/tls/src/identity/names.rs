@@ -1,4 +1,5 @@
-//! Distinguished names: how they are printed, which is their identity in access lists, and when two are the same.
+//! X.500 distinguished names: how they are printed and compared. The printed form is a client's identity in
+//! ACLs.
 
 use super::der::{Element, Elements, dotted, encode, tag};
 
@@ -18,7 +19,7 @@ const GENERAL_STRING: u8 = 0x1b;
 const UNIVERSAL_STRING: u8 = 0x1c;
 const BMP_STRING: u8 = 0x1e;
 
-/// A name in the form in which it is compared, one entry for each part.
+/// A name in the form in which it is compared, with one entry for each RDN (relative distinguished name).
 pub(crate) type Canonical = Vec<Vec<u8>>;
 
 /// A string, decoded by its tag. `None` for other types, and for bytes that the type does not allow: with replacement characters
@@ -96,15 +97,15 @@ pub(crate) fn logged(name: &[u8]) -> String {
     quoted(&printed(name).unwrap_or_default())
 }
 
-/// A text that a stranger may have chosen, for a log line: short, and without control characters.
+/// Quotes untrusted text for a log line: shortened, and without control characters.
 pub(super) fn quoted(text: &str) -> String {
     let shown: String =
         text.chars().take(150).map(|char| if char.is_control() { '?' } else { char }).collect();
     format!("'{shown}'")
 }
 
-/// A name in the form of RFC 2253 as Java writes it: the last part first, few types by name, the others by number with their
-/// value in hexadecimal.
+/// Prints a name in the form of RFC 2253, as Java does: the last RDN comes first. A few attribute types have
+/// keywords. The others are printed as an OID with a hexadecimal value.
 pub(crate) fn printed(sequence: &[u8]) -> Option<String> {
     let mut parts = Vec::new();
     let mut sets = Elements::new(sequence);
@@ -113,7 +114,7 @@ pub(crate) fn printed(sequence: &[u8]) -> Option<String> {
         let mut values = Vec::new();
         while !set.is_empty() {
             let mut pair = set.open(tag::SEQUENCE)?;
-            values.push(value(pair.content(tag::OID)?, pair)?);
+            values.push(printed_attribute(pair.content(tag::OID)?, pair)?);
         }
         parts.push(values.join("+"));
     }
@@ -121,8 +122,8 @@ pub(crate) fn printed(sequence: &[u8]) -> Option<String> {
     Some(parts.join(","))
 }
 
-/// `CN=...`: `AVA.toRFC2253String` of Java 25.
-fn value(kind: &[u8], mut pair: Elements<'_>) -> Option<String> {
+/// Prints one attribute, such as `CN=...`, as `AVA.toRFC2253String` of Java 25 does.
+fn printed_attribute(kind: &[u8], mut pair: Elements<'_>) -> Option<String> {
     let element = pair.next()?;
     let keyword = match kind {
         [0x55, 0x04, 0x03] => Some("CN"),
@@ -208,7 +209,7 @@ mod tests {
         assert_ne!(by_text(&common_name(BMP_STRING, b"ss")), expected);
     }
 
-    /// Danger: a stranger writes lines into the log.
+    /// Danger: a peer injects lines into the log.
     #[test]
     fn a_logged_name_is_one_short_line() {
         assert_eq!(logged(&common_name(UTF8_STRING, b"a\nWARN")), "'CN=a?WARN'");

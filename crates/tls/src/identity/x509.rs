@@ -1,6 +1,7 @@
 //! Certificates: the fields that are needed here, and a subject as an identity of the scheme `x509` (A9).
 //!
-//! The subject is printed as Java's `X500Principal.getName()` prints it, letter for letter, for access lists compare text.
+//! The subject is printed as Java's `X500Principal.getName()` prints it, letter for letter, because ACLs
+//! compare text.
 
 use super::{
     der::{Elements, tag},
@@ -8,10 +9,10 @@ use super::{
 };
 use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
 
-/// A certificate's fields, in its own bytes.
+/// A certificate's fields, which borrow from its DER encoding.
 #[derive(Clone, Copy, Debug)]
 pub struct Certificate<'a> {
-    /// 1 to 3.
+    /// The X.509 version, 1 to 3.
     pub version: u32,
     /// The bytes that the issuer signed.
     pub signed: &'a [u8],
@@ -63,8 +64,6 @@ pub struct Uses {
     /// The certificate may issue others (basicConstraints and keyUsage). Versions 1 and 2 lack these extensions, and may issue if
     /// self-signed.
     pub issues: bool,
-    /// It says `CA:true`.
-    pub(crate) is_authority: bool,
     /// The certificate may authenticate a client (keyUsage and extendedKeyUsage), and has no unknown critical extension.
     pub identifies_clients: bool,
     /// The same for authenticating a server.
@@ -75,7 +74,7 @@ pub struct Uses {
 pub(super) const ALTERNATIVE_NAME: &[u8] = &[0x55, 0x1d, 0x11];
 
 impl<'a> Certificate<'a> {
-    /// Reads one; `None` if it is malformed.
+    /// Parses a certificate in DER; `None` if it is malformed.
     pub fn parse(der: &'a [u8]) -> Option<Self> {
         let mut outer = Elements::new(der).open(tag::SEQUENCE)?;
         let signed = outer.next().filter(|element| element.tag == tag::SEQUENCE)?;
@@ -90,7 +89,7 @@ impl<'a> Certificate<'a> {
         let _algorithm_again = fields.content(tag::SEQUENCE)?;
         let issuer = fields.content(tag::SEQUENCE)?;
         let mut validity = fields.open(tag::SEQUENCE)?;
-        let (begin, end) = (moment(&mut validity)?, moment(&mut validity)?);
+        let (begin, end) = (parse_time(&mut validity)?, parse_time(&mut validity)?);
         let subject = fields.content(tag::SEQUENCE)?;
         let key_info = fields.next().filter(|element| element.tag == tag::SEQUENCE)?;
         let mut key = Elements::new(key_info.content);
@@ -144,7 +143,7 @@ pub(crate) fn bits(content: &[u8]) -> Option<&[u8]> {
 }
 
 /// Parses the next element as a time. Two-digit years mean 1950 to 2049 (RFC 5280, 4.1.2.5).
-pub(crate) fn moment(elements: &mut Elements<'_>) -> Option<OffsetDateTime> {
+pub(crate) fn parse_time(elements: &mut Elements<'_>) -> Option<OffsetDateTime> {
     let element = elements.next()?;
     let text = std::str::from_utf8(element.content).ok()?.strip_suffix('Z')?;
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -158,8 +157,8 @@ pub(crate) fn moment(elements: &mut Elements<'_>) -> Option<OffsetDateTime> {
         tag::GENERALIZED_TIME => (text.get(..4)?.parse().ok()?, text.get(4..)?),
         _ => return None,
     };
-    let two = |at: usize| rest.get(at..at + 2)?.parse::<u8>().ok();
-    let date = Date::from_calendar_date(year, Month::try_from(two(0)?).ok()?, two(2)?).ok()?;
-    let time = Time::from_hms(two(4)?, two(6)?, two(8)?).ok()?;
+    let two_digits = |at: usize| rest.get(at..at + 2)?.parse::<u8>().ok();
+    let date = Date::from_calendar_date(year, Month::try_from(two_digits(0)?).ok()?, two_digits(2)?).ok()?;
+    let time = Time::from_hms(two_digits(4)?, two_digits(6)?, two_digits(8)?).ok()?;
     Some(PrimitiveDateTime::new(date, time).assume_utc())
 }

@@ -9,7 +9,7 @@ use std::{
 use zkfast_wire::DecodeError;
 
 /// How long the peer has to read the final message.
-const FAREWELL: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A connection, and the buffers for its first messages.
 pub struct Exchange<'a> {
@@ -17,7 +17,8 @@ pub struct Exchange<'a> {
     pub stream: &'a SharedStream,
     /// Reads and writes fail after this time.
     pub deadline: Instant,
-    /// Read and not yet decoded. What is left at the end belongs to the owner that gets the connection.
+    /// The bytes that are received but not decoded yet. After the exchange, the connection's next user must
+    /// take them.
     pub received: Vec<u8>,
     /// A read buffer of at least [`SharedStream::READ_BYTES_MIN`].
     pub scratch: &'a mut [u8],
@@ -50,7 +51,7 @@ impl Exchange<'_> {
     pub fn leave(&mut self) -> io::Result<()> {
         // This fails if the peer has already closed the connection.
         let _ = self.stream.socket().shutdown(Shutdown::Write);
-        let deadline = self.deadline.min(Instant::now() + FAREWELL);
+        let deadline = self.deadline.min(Instant::now() + CLOSE_TIMEOUT);
         loop {
             match self.stream.read_by(self.scratch, deadline) {
                 Ok(1..) => {}

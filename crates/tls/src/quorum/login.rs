@@ -10,12 +10,12 @@ use zkfast_config::{
 use zkfast_sasl::{Acceptor, Audience, Initiator, LoginStep, UnfitSection, canonical_host};
 use zkfast_wire::login::{LoginPacket, LoginStatus};
 
-/// Tokens that a caller may send, as with Apache. Kerberos needs three.
+/// The most tokens that a connecting server may send, as in Apache. Kerberos needs three.
 const STEPS_MAX: usize = 6;
 
 /// How this server checks logins, and logs in itself.
 pub(crate) struct PeerLogins {
-    /// Checks callers.
+    /// Verifies the logins of incoming connections.
     acceptor: Acceptor,
     pub(crate) stage: SaslStage,
     /// The credentials for outgoing connections; `None` if this server does not log in.
@@ -30,18 +30,20 @@ impl PeerLogins {
     /// Loads the JAAS sections that `keys` name.
     pub(crate) fn load(keys: &QuorumSasl, files: &SaslKeys) -> Result<Self, ConfigError> {
         let path = files.jaas.as_ref().map(|(path, _)| path.as_path());
-        let unfit = |unfit: UnfitSection| ConfigError::new(unfit.what, unfit.fix).at(path, None);
+        let to_config_error = |unfit: UnfitSection| ConfigError::new(unfit.what, unfit.fix).at(path, None);
         let acceptor =
-            Acceptor::new(files.section(&keys.server_section)?, Audience::QUORUM).map_err(unfit)?;
-        let initiator =
-            || Initiator::new(files.section(&keys.learner_section)?, Audience::QUORUM).map_err(unfit);
+            Acceptor::new(files.section(&keys.server_section)?, Audience::QUORUM).map_err(to_config_error)?;
+        let initiator = || {
+            Initiator::new(files.section(&keys.learner_section)?, Audience::QUORUM).map_err(to_config_error)
+        };
         let initiator = (keys.stage >= SaslStage::Used).then(initiator).transpose()?;
         let canonicalizes = files.canonicalizes_hosts && acceptor.is_kerberos();
         let service_principal = keys.service_principal.clone();
         Ok(Self { acceptor, stage: keys.stage, initiator, service_principal, canonicalizes })
     }
 
-    /// The host of a server line as principals spell it. Looked up each time, as its address is.
+    /// The host of a `server` line as it appears in Kerberos principals. It is resolved each time, like its
+    /// address.
     fn principal_host(&self, host: &str) -> String {
         self.canonicalizes.then(|| canonical_host(host)).flatten().unwrap_or_else(|| host.to_owned())
     }
@@ -54,19 +56,19 @@ impl PeerLogins {
         exchange: &mut Exchange<'_>,
         members: &[String],
     ) -> io::Result<Option<String>> {
-        let begins =
+        let is_login =
             exchange.receive(|bytes| Ok(bytes.first_chunk().map(|first| (*first == LoginPacket::MAGIC, 0))));
-        let begins = match begins {
+        let is_login = match is_login {
             // The peer connected only to request a connection back, or has no vote to send.
             Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::TimedOut) => false,
             other => other?,
         };
-        match (begins, self.stage == SaslStage::Required) {
+        match (is_login, self.stage == SaslStage::Required) {
             (false, false) => Ok(None),
             (false, true) => {
                 Err(io::Error::other("it does not log in, which quorum.auth.serverRequireSasl asks for"))
             }
-            (true, _) => self.judge(exchange, members).map(Some).map_err(|error| {
+            (true, _) => self.verify_login(exchange, members).map(Some).map_err(|error| {
                 // If sending fails, the peer has already disconnected.
                 let _ = send(exchange, LoginStatus::Failure, &[]);
                 io::Error::other(format!("its login failed: {error}"))
@@ -74,7 +76,7 @@ impl PeerLogins {
         }
     }
 
-    fn judge(&self, exchange: &mut Exchange<'_>, members: &[String]) -> io::Result<String> {
+    fn verify_login(&self, exchange: &mut Exchange<'_>, members: &[String]) -> io::Result<String> {
         let mut accepting = self.acceptor.begin();
         for _ in 0..STEPS_MAX {
             let (_, token) = receive(exchange)?;
@@ -97,15 +99,15 @@ impl PeerLogins {
         Err(io::Error::other("it takes too many steps"))
     }
 
-    /// Logs in with the server on `host`, if this one does so.
+    /// Logs in with the server on `host`, if this server is configured to log in.
     pub(crate) fn log_in(&self, exchange: &mut Exchange<'_>, host: &str) -> io::Result<()> {
         let Some(initiator) = &self.initiator else { return Ok(()) };
-        prove(initiator, &principal_on(&self.principal_host(host), &self.service_principal), exchange)
+        authenticate(initiator, &principal_on(&self.principal_host(host), &self.service_principal), exchange)
             .map_err(|error| io::Error::other(format!("the login there failed: {error}")))
     }
 }
 
-fn prove(initiator: &Initiator, service: &str, exchange: &mut Exchange<'_>) -> io::Result<()> {
+fn authenticate(initiator: &Initiator, service: &str, exchange: &mut Exchange<'_>) -> io::Result<()> {
     let (mut initiating, mut token) = initiator.begin(service).map_err(io::Error::other)?;
     for _ in 0..STEPS_MAX {
         send(exchange, LoginStatus::InProgress, &token)?;
@@ -138,7 +140,8 @@ fn receive(exchange: &mut Exchange<'_>) -> io::Result<(LoginStatus, Vec<u8>)> {
     })
 }
 
-/// Everybody in the realm can get a ticket for this server; only those on the ensemble's hosts may take part.
+/// Whether the principal's host is one of `members`. Every principal in the realm can get a ticket for this
+/// server, but only those of the ensemble's hosts may join.
 fn is_of_member(principal: &str, members: &[String]) -> bool {
     let parts: Vec<&str> = principal.split(['/', '@']).collect();
     // A backslash means that a component contains an escaped separator.

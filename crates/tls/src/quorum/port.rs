@@ -21,7 +21,8 @@ impl Port {
         }
     }
 
-    /// Which of the ports of a server.N line it is, or takes its host from.
+    /// The position of this port in a `server.N` line, for messages. `observerMasterPort` uses the host of
+    /// the first port.
     pub const fn place(self) -> &'static str {
         match self {
             Self::Election => "second",

@@ -22,16 +22,18 @@ struct LinkTls {
     outgoing: Credentials,
     /// The hosts of this server's line.
     own_hosts: Vec<String>,
-    /// The same with their addresses, if the certificates need those. A handshake must not wait for the resolver.
+    /// `own_hosts` and, if the certificates need them, their addresses. They are resolved at startup, because
+    /// a handshake must not wait for DNS.
     own_names: Vec<String>,
     /// The last result of [`Self::skips_host_checks`].
     has_skipped: AtomicBool,
-    /// No key requires hostname verification, so it must not stop an ensemble that shares a certificate or runs behind NAT.
+    /// The configuration does not explicitly require hostname verification. It must then not stop an ensemble
+    /// that shares one certificate, or that runs behind NAT.
     is_lenient: bool,
     /// `sslQuorum`: outgoing connections use TLS.
-    calls: bool,
+    connects_with_tls: bool,
     /// `portUnification`: plain incoming connections are accepted too.
-    takes_plain: bool,
+    accepts_plain: bool,
 }
 
 impl LinkTls {
@@ -43,22 +45,22 @@ impl LinkTls {
         let own = cfg.server_id.and_then(|id| cfg.ensemble.member(id));
         let own_hosts = own.iter().flat_map(|own| &own.addresses).map(|address| address.host.clone());
         let own_hosts: Vec<_> = own_hosts.filter(|host| !is_any(host)).collect();
-        let mut this = Self {
+        let mut link = Self {
             credentials,
             outgoing,
             own_names: own_hosts.clone(),
             own_hosts,
             has_skipped: AtomicBool::new(false),
             is_lenient: !tls.requires_host_checks,
-            calls: tls.is_on,
-            takes_plain: tls.is_unified,
+            connects_with_tls: tls.is_on,
+            accepts_plain: tls.is_unified,
         };
-        if this.is_lenient && this.would_fail_host_checks() {
-            this.own_names
-                .extend(this.own_hosts.iter().flat_map(|host| addresses(host)).map(|ip| ip.to_string()));
+        if link.is_lenient && link.would_fail_host_checks() {
+            link.own_names
+                .extend(link.own_hosts.iter().flat_map(|host| addresses(host)).map(|ip| ip.to_string()));
         }
-        this.skips_host_checks();
-        Ok(this)
+        link.skips_host_checks();
+        Ok(link)
     }
 
     fn would_fail_host_checks(&self) -> bool {
@@ -67,7 +69,9 @@ impl LinkTls {
             || checks.of_callers && !self.outgoing.names_any(&self.own_names)
     }
 
-    /// Decides by the current certificates, so that a renewal has the same effect as a restart. Warns when verification ends.
+    /// Whether hostname verification is skipped, because this server's own certificate would fail it. Uses
+    /// the current certificates, so a renewal has the same effect as a restart. Logs a warning when the
+    /// skipping begins.
     fn skips_host_checks(&self) -> bool {
         let skips = self.is_lenient && self.would_fail_host_checks();
         if !self.has_skipped.swap(skips, Relaxed) && skips {
@@ -82,7 +86,7 @@ impl LinkTls {
 
     /// The `credentials` for one connection, whose peer's certificate may also name one of `hosts`.
     fn for_peer(&self, credentials: &Credentials, hosts: &[String]) -> Credentials {
-        let mut credentials = credentials.among(hosts, self.is_lenient);
+        let mut credentials = credentials.with_member_hosts(hosts, self.is_lenient);
         if self.skips_host_checks() {
             credentials.disable_host_checks();
         }
@@ -118,16 +122,16 @@ pub struct Errand {
     pub is_knock: bool,
 }
 
-/// What an authenticated caller has sent.
+/// The identity of a peer whose incoming connection is authenticated.
 #[derive(Default)]
 pub struct Admitted {
-    /// The identity that it claims; only on the election port.
+    /// The server id and address that the peer claims. Only the election port has a greeting.
     pub greeting: Option<Greeting>,
     /// The name of its SASL login, if it has logged in.
     pub login: Option<String>,
 }
 
-/// Logs a caller's SASL login in Apache's words.
+/// Logs a caller's SASL login with Apache's log message.
 pub fn log_login(name: &str) {
     log::info!("Successfully authenticated learner: authenticationID={name};  authorizationID={name}.");
 }
@@ -178,7 +182,7 @@ impl LinkSecurity {
 
     /// Performs only the TLS handshake with the member at one of `hosts`, if this server uses TLS, and disconnects.
     pub fn probe(&self, exchange: &mut Exchange<'_>, hosts: &[String]) -> io::Result<()> {
-        let Some(tls) = self.tls.as_ref().filter(|tls| tls.calls) else { return Ok(()) };
+        let Some(tls) = self.tls.as_ref().filter(|tls| tls.connects_with_tls) else { return Ok(()) };
         tls.call(exchange, hosts).and_then(|()| exchange.leave())
     }
 
@@ -198,41 +202,31 @@ impl LinkSecurity {
 
     /// Whether outgoing connections authenticate.
     pub fn concerns_calls(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.calls) || self.stage() >= SaslStage::Used
+        self.tls.as_ref().is_some_and(|tls| tls.connects_with_tls) || self.stage() >= SaslStage::Used
     }
 
     fn stage(&self) -> SaslStage {
         self.logins.as_ref().map_or(SaslStage::Off, |logins| logins.stage)
     }
 
-    /// Authenticates an incoming connection. `members` are the hosts of all server lines. On the election port, returns the
-    /// identity that the peer claims.
+    /// Authenticates an incoming connection. `members` are the hosts of all `server` lines.
     ///
     /// Fails with `NotConnected` if the peer disconnects without sending anything, as a health check does.
-    pub fn admit(
-        &self,
-        exchange: &mut Exchange<'_>,
-        port: Port,
-        members: &[String],
-    ) -> io::Result<Option<Greeting>> {
-        let Admitted { greeting, login } = self.identify(exchange, port, members)?;
-        login.as_deref().into_iter().for_each(log_login);
-        Ok(greeting)
-    }
-
-    /// The same as [`Self::admit`], but returns the login instead of logging it.
     pub fn identify(
         &self,
         exchange: &mut Exchange<'_>,
         port: Port,
         members: &[String],
     ) -> io::Result<Admitted> {
-        let mut first_by = exchange.deadline;
-        if let Some(tls) = self.tls.as_ref().filter(|tls| tls.takes_plain) {
+        let mut first_byte_deadline = exchange.deadline;
+        if let Some(tls) = self.tls.as_ref().filter(|tls| tls.accepts_plain) {
             let detection = Duration::from_millis(tls.credentials.keys().detection_timeout_ms.into());
-            first_by = first_by.min(Instant::now() + detection);
+            first_byte_deadline = first_byte_deadline.min(Instant::now() + detection);
         }
-        match (exchange.stream.begins_with_tls(first_by)?.ok_or(io::ErrorKind::NotConnected)?, &self.tls) {
+        match (
+            exchange.stream.begins_with_tls(first_byte_deadline)?.ok_or(io::ErrorKind::NotConnected)?,
+            &self.tls,
+        ) {
             (true, Some(tls)) => {
                 let credentials = tls.for_peer(&tls.credentials, members);
                 exchange.received = exchange.stream.accept_tls(&credentials, exchange.deadline)?
@@ -242,7 +236,7 @@ impl LinkSecurity {
                     "it speaks TLS, and this server has neither sslQuorum nor portUnification",
                 ));
             }
-            (false, Some(tls)) if !tls.takes_plain => {
+            (false, Some(tls)) if !tls.accepts_plain => {
                 return Err(io::Error::other("it does not speak TLS, which sslQuorum asks for"));
             }
             (false, _) => {}
@@ -268,7 +262,7 @@ impl LinkSecurity {
 
     /// Performs mutual authentication on an outgoing connection.
     pub fn call(&self, exchange: &mut Exchange<'_>, errand: &Errand) -> io::Result<()> {
-        if let Some(tls) = self.tls.as_ref().filter(|tls| tls.calls) {
+        if let Some(tls) = self.tls.as_ref().filter(|tls| tls.connects_with_tls) {
             tls.call(exchange, &errand.hosts)?;
         }
         exchange.send(&errand.greeting)?;
@@ -281,14 +275,14 @@ impl LinkSecurity {
 
 impl fmt::Display for LinkSecurity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut is_open = self.stage() < SaslStage::Required;
+        let mut is_unprotected = self.stage() < SaslStage::Required;
         match &self.tls {
             None => f.write_str("plain text")?,
-            Some(LinkTls { calls: false, .. }) => f.write_str("plain text, TLS accepted")?,
-            Some(LinkTls { takes_plain: true, .. }) => f.write_str("TLS, plain text accepted")?,
+            Some(LinkTls { connects_with_tls: false, .. }) => f.write_str("plain text, TLS accepted")?,
+            Some(LinkTls { accepts_plain: true, .. }) => f.write_str("TLS, plain text accepted")?,
             Some(LinkTls { credentials, is_lenient, .. }) => {
                 let keys = credentials.keys();
-                is_open &= keys.client_auth != ClientAuth::Need;
+                is_unprotected &= keys.client_auth != ClientAuth::Need;
                 f.write_str(match (keys.client_auth, self.verifies_hosts()) {
                     (ClientAuth::Need, true) if *is_lenient => {
                         "TLS, callers need a trusted certificate of their host or of a member's"
@@ -305,6 +299,6 @@ impl fmt::Display for LinkSecurity {
             SaslStage::Used => "; SASL used, not required",
             SaslStage::Required => "; SASL required",
         })?;
-        f.write_str(if is_open { "; any host that reaches the ports can take part" } else { "" })
+        f.write_str(if is_unprotected { "; any host that reaches the ports can take part" } else { "" })
     }
 }

@@ -9,12 +9,12 @@ const CONSTRUCTED: u8 = 0x20;
 /// Maximum nesting depth; a store has about 12 levels.
 const DEPTH_MAX: usize = 32;
 
-/// The first element of `bytes`; `None` if it is malformed.
+/// Converts the first element of `bytes` to DER; `None` if it is malformed.
 pub(super) fn to_der(mut bytes: &[u8]) -> Option<Vec<u8>> {
-    take(&mut bytes, 0)
+    convert_next(&mut bytes, 0)
 }
 
-/// The strings in `pieces`, as one.
+/// Concatenates the OCTET STRINGs in `pieces`; `None` if there is another element.
 pub(super) fn joined(mut pieces: Elements<'_>) -> Option<Vec<u8>> {
     let mut whole = Vec::new();
     while !pieces.is_empty() {
@@ -23,7 +23,7 @@ pub(super) fn joined(mut pieces: Elements<'_>) -> Option<Vec<u8>> {
     Some(whole)
 }
 
-fn take(bytes: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
+fn convert_next(bytes: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
     if depth > DEPTH_MAX {
         return None;
     }
@@ -31,7 +31,7 @@ fn take(bytes: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
     if let [_, 0x80, rest @ ..] = *bytes {
         *bytes = (kind & CONSTRUCTED != 0).then_some(rest)?;
         while !bytes.starts_with(&[0, 0]) {
-            content.extend(take(bytes, depth + 1)?);
+            content.extend(convert_next(bytes, depth + 1)?);
         }
         *bytes = &bytes[2..];
     } else {
@@ -41,7 +41,7 @@ fn take(bytes: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
             return Some(element.whole.to_vec());
         }
         while !element.content.is_empty() {
-            content.extend(take(&mut element.content, depth + 1)?);
+            content.extend(convert_next(&mut element.content, depth + 1)?);
         }
     }
     Some(match kind == tag::OCTET_STRING | CONSTRUCTED {

@@ -16,7 +16,8 @@ use sha1::{
 };
 use std::num::NonZeroU32;
 
-/// Rounds that a file may ask for: some seconds of work. keytool asks for 10,000 to 100,000.
+/// The highest iteration count that a file may require, which takes a few seconds. keytool uses 10,000 to
+/// 100,000.
 const ROUNDS_MAX: u32 = 10_000_000;
 
 /// Represents a password encoded as no bytes, whereas the empty password is encoded as two zero bytes. Tools write either form;
@@ -27,8 +28,8 @@ pub(super) const NO_PASSWORD: &str = "\0";
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
     Cipher = 1,
-    Vector = 2,
-    Seal = 3,
+    Iv = 2,
+    Mac = 3,
 }
 
 /// Decrypts an EncryptedPrivateKeyInfo to a PKCS8 key.
@@ -37,55 +38,60 @@ pub(super) fn private_key(der: &[u8], password: &str) -> Result<Vec<u8>, StoreEr
     let mut fields = Elements::new(der).open(tag::SEQUENCE).ok_or_else(malformed)?;
     let algorithm = fields.open(tag::SEQUENCE).ok_or_else(malformed)?;
     let data = fields.content(tag::OCTET_STRING).ok_or_else(malformed)?;
-    let key = open(algorithm, data, password)?;
+    let key = decrypt(algorithm, data, password)?;
     // One wrong password in 256 leaves a padding that looks right.
     let is_key = Elements::new(&key).open(tag::SEQUENCE).is_some_and(|mut fields| fields.number().is_some());
     if is_key { Ok(key) } else { Err(StoreError::WrongPassword) }
 }
 
 /// Decrypts `data` with `algorithm` (the fields of an AlgorithmIdentifier).
-pub(super) fn open(mut algorithm: Elements<'_>, data: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    /// `1.2.840.113549.1.5`, in front of the number of the scheme.
+pub(super) fn decrypt(
+    mut algorithm: Elements<'_>,
+    data: &[u8],
+    password: &str,
+) -> Result<Vec<u8>, StoreError> {
+    /// `1.2.840.113549.1.5`, the OID prefix of the scheme.
     const PKCS5: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x05];
-    /// `1.2.840.113549.1.12.1`, in front of the number of the cipher.
+    /// `1.2.840.113549.1.12.1`, the OID prefix of the cipher.
     const PKCS12: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x01];
     let malformed = || StoreError::Malformed("the parameters of a cipher");
     let name = algorithm.content(tag::OID).ok_or_else(malformed)?;
     let mut parameters = algorithm.open(tag::SEQUENCE).ok_or_else(malformed)?;
     let bytes = if password == NO_PASSWORD { &[] } else { password.as_bytes() };
     if name.strip_prefix(PKCS5) == Some(&[13]) {
-        return open_pbes2(parameters, data, bytes);
+        return decrypt_pbes2(parameters, data, bytes);
     }
     let unknown = || StoreError::UnknownCipher(dotted(name).unwrap_or_default());
+    // The numbers are the last arcs of the OIDs (RFC 8018, A.3; RFC 7292, appendix C).
     let pbes1 = match name.strip_prefix(PKCS5) {
-        Some([3]) => Some(open_pbes1::<Md5, des::Des> as fn(_, _, _, _) -> Option<Vec<u8>>),
-        Some([6]) => Some(open_pbes1::<Md5, rc2::Rc2> as _),
-        Some([10]) => Some(open_pbes1::<Sha1, des::Des> as _),
-        Some([11]) => Some(open_pbes1::<Sha1, rc2::Rc2> as _),
+        Some([3]) => Some(decrypt_pbes1::<Md5, des::Des> as fn(_, _, _, _) -> Option<Vec<u8>>),
+        Some([6]) => Some(decrypt_pbes1::<Md5, rc2::Rc2> as _),
+        Some([10]) => Some(decrypt_pbes1::<Sha1, des::Des> as _),
+        Some([11]) => Some(decrypt_pbes1::<Sha1, rc2::Rc2> as _),
         _ if name.starts_with(PKCS12) => None,
         _ => return Err(unknown()),
     };
     let salt = parameters.content(tag::OCTET_STRING).ok_or_else(malformed)?;
     let rounds = rounds(&mut parameters).ok_or_else(malformed)?;
-    if let Some(open) = pbes1 {
-        return open(bytes, salt, rounds, data).ok_or(StoreError::WrongPassword);
+    if let Some(decrypt) = pbes1 {
+        return decrypt(bytes, salt, rounds, data).ok_or(StoreError::WrongPassword);
     }
     let key = |bytes| derive::<Sha1>(password, salt, rounds, Purpose::Cipher, bytes);
-    let vector = derive::<Sha1>(password, salt, rounds, Purpose::Vector, 8);
-    let opened = match &name[PKCS12.len()..] {
-        [1] => unmask(&key(16), data),
-        [2] => unmask(&key(5), data),
-        [3] => decrypt::<des::TdesEde3>(&key(24), &vector, data),
-        [4] => decrypt::<des::TdesEde2>(&key(16), &vector, data),
-        [5] => decrypt::<rc2::Rc2>(&key(16), &vector, data),
-        [6] => decrypt::<rc2::Rc2>(&key(5), &vector, data),
+    let iv = derive::<Sha1>(password, salt, rounds, Purpose::Iv, 8);
+    let decrypted = match &name[PKCS12.len()..] {
+        [1] => decrypt_rc4(&key(16), data),
+        [2] => decrypt_rc4(&key(5), data),
+        [3] => decrypt_cbc::<des::TdesEde3>(&key(24), &iv, data),
+        [4] => decrypt_cbc::<des::TdesEde2>(&key(16), &iv, data),
+        [5] => decrypt_cbc::<rc2::Rc2>(&key(16), &iv, data),
+        [6] => decrypt_cbc::<rc2::Rc2>(&key(5), &iv, data),
         _ => return Err(unknown()),
     };
-    opened.ok_or(StoreError::WrongPassword)
+    decrypted.ok_or(StoreError::WrongPassword)
 }
 
 /// RFC 8018, 6.1: what `openssl pkcs8 -topk8` wrote until version 1.1.
-fn open_pbes1<D: Digest, C: BlockCipherDecrypt + KeyInit>(
+fn decrypt_pbes1<D: Digest, C: BlockCipherDecrypt + KeyInit>(
     password: &[u8],
     salt: &[u8],
     rounds: NonZeroU32,
@@ -93,21 +99,21 @@ fn open_pbes1<D: Digest, C: BlockCipherDecrypt + KeyInit>(
 ) -> Option<Vec<u8>> {
     let first = D::new().chain_update(password).chain_update(salt).finalize();
     let derived = (1..rounds.get()).fold(first, |digest, _| D::digest(digest));
-    decrypt::<C>(&derived[..8], &derived[8..16], data)
+    decrypt_cbc::<C>(&derived[..8], &derived[8..16], data)
 }
 
-fn unmask(key: &[u8], data: &[u8]) -> Option<Vec<u8>> {
+fn decrypt_rc4(key: &[u8], data: &[u8]) -> Option<Vec<u8>> {
     let mut data = data.to_vec();
     Rc4::new_from_slice(key).ok()?.apply_keystream(&mut data);
     Some(data)
 }
 
-fn open_pbes2(mut parameters: Elements<'_>, data: &[u8], password: &[u8]) -> Result<Vec<u8>, StoreError> {
+fn decrypt_pbes2(mut parameters: Elements<'_>, data: &[u8], password: &[u8]) -> Result<Vec<u8>, StoreError> {
     /// `1.2.840.113549.1.5.12`.
     const PBKDF2: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x05, 0x0c];
-    /// `1.2.840.113549.2`, in front of the number of the digest.
+    /// `1.2.840.113549.2`, the OID prefix of the digest.
     const DIGESTS: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x02];
-    /// `2.16.840.1.101.3.4.1`, in front of the number of length and mode.
+    /// `2.16.840.1.101.3.4.1`, the OID prefix of AES with its key length and mode.
     const AES: &[u8] = &[0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x01];
     /// `1.2.840.113549.3.7`.
     const TRIPLE_DES: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x03, 0x07];
@@ -143,15 +149,15 @@ fn open_pbes2(mut parameters: Elements<'_>, data: &[u8], password: &[u8]) -> Res
     };
     let mut cipher = parameters.open(tag::SEQUENCE).ok_or_else(malformed)?;
     let name = cipher.content(tag::OID).ok_or_else(malformed)?;
-    let vector = cipher.content(tag::OCTET_STRING).ok_or_else(malformed)?;
-    let opened = match (name.strip_prefix(AES), name) {
-        (Some([2]), _) => decrypt::<aes::Aes128>(&key(16), vector, data),
-        (Some([22]), _) => decrypt::<aes::Aes192>(&key(24), vector, data),
-        (Some([42]), _) => decrypt::<aes::Aes256>(&key(32), vector, data),
-        (_, TRIPLE_DES) => decrypt::<des::TdesEde3>(&key(24), vector, data),
+    let iv = cipher.content(tag::OCTET_STRING).ok_or_else(malformed)?;
+    let decrypted = match (name.strip_prefix(AES), name) {
+        (Some([2]), _) => decrypt_cbc::<aes::Aes128>(&key(16), iv, data),
+        (Some([22]), _) => decrypt_cbc::<aes::Aes192>(&key(24), iv, data),
+        (Some([42]), _) => decrypt_cbc::<aes::Aes256>(&key(32), iv, data),
+        (_, TRIPLE_DES) => decrypt_cbc::<des::TdesEde3>(&key(24), iv, data),
         _ => return Err(unknown(name)),
     };
-    opened.ok_or(StoreError::WrongPassword)
+    decrypted.ok_or(StoreError::WrongPassword)
 }
 
 /// Reads an iteration count, rejecting zero and excessive values.
@@ -159,8 +165,8 @@ pub(super) fn rounds(elements: &mut Elements<'_>) -> Option<NonZeroU32> {
     elements.number().filter(|rounds| *rounds <= ROUNDS_MAX).and_then(NonZeroU32::new)
 }
 
-fn decrypt<C: BlockCipherDecrypt + KeyInit>(key: &[u8], vector: &[u8], data: &[u8]) -> Option<Vec<u8>> {
-    Decryptor::<C>::new_from_slices(key, vector).ok()?.decrypt_padded_vec::<Pkcs7>(data).ok()
+fn decrypt_cbc<C: BlockCipherDecrypt + KeyInit>(key: &[u8], iv: &[u8], data: &[u8]) -> Option<Vec<u8>> {
+    Decryptor::<C>::new_from_slices(key, iv).ok()?.decrypt_padded_vec::<Pkcs7>(data).ok()
 }
 
 /// Derives a key of `bytes` bytes as in RFC 7292, appendix B.2, using its variable names.

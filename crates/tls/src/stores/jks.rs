@@ -1,18 +1,21 @@
-//! JKS, Java's own kind of store (`sun.security.provider.JavaKeyStore` and `KeyProtector`), which keytool of Java 8 writes by
-//! default.
+//! Reads JKS, Java's own store format (`sun.security.provider.JavaKeyStore` and `KeyProtector`), which
+//! keytool of Java 8 writes by default.
 
 use super::{KeyEntry, Store, StoreError};
 use crate::identity::der::{Elements, tag};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use sha1::{Digest, Sha1};
 
-/// Bytes of a SHA-1.
-const DIGEST: usize = 20;
+const SHA1_BYTES: usize = 20;
+
+/// The tags of the two kinds of entries.
+const PRIVATE_KEY: u32 = 1;
+const TRUSTED_CERTIFICATE: u32 = 2;
 
 /// The unread bytes of a store, big-endian.
-struct Rest<'a>(&'a [u8]);
+struct JksReader<'a>(&'a [u8]);
 
-impl<'a> Rest<'a> {
+impl<'a> JksReader<'a> {
     fn take(&mut self, count: usize) -> Option<&'a [u8]> {
         self.0.split_off(..count)
     }
@@ -44,48 +47,50 @@ impl<'a> Rest<'a> {
 pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
     let malformed = || StoreError::Malformed("the entries of a JKS store");
     let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
-    let (entries, seal) = bytes.split_last_chunk::<DIGEST>().ok_or_else(malformed)?;
+    let (entries, digest) = bytes.split_last_chunk::<SHA1_BYTES>().ok_or_else(malformed)?;
+    // The integrity digest covers the password, a fixed phrase of Java's, and the entries.
     let expected =
         Sha1::new().chain_update(&password).chain_update("Mighty Aphrodite").chain_update(entries).finalize();
-    if *expected != *seal {
+    if *expected != *digest {
         return Err(StoreError::WrongPassword);
     }
-    parse_entries(Rest(entries), &password).ok_or_else(malformed)
+    parse_entries(JksReader(entries), &password).ok_or_else(malformed)
 }
 
-fn parse_entries(mut rest: Rest<'_>, password: &[u8]) -> Option<Store> {
-    let (_magic, version, count) = (rest.number()?, rest.number()?, rest.number()?);
+fn parse_entries(mut reader: JksReader<'_>, password: &[u8]) -> Option<Store> {
+    let (_magic, version, count) = (reader.number()?, reader.number()?, reader.number()?);
     let mut store = Store::default();
     for _ in 0..count {
-        let (kind, alias, _date) = (rest.number()?, rest.text()?, rest.take(8)?);
+        let (kind, alias, _date) = (reader.number()?, reader.text()?, reader.take(8)?);
         match kind {
-            1 => {
-                let key = private_key(rest.bytes()?, password)
+            PRIVATE_KEY => {
+                let key = private_key(reader.bytes()?, password)
                     .map(|key| PrivatePkcs8KeyDer::from(key).into())
                     .ok_or_else(|| StoreError::WrongKeyPassword(alias.clone()));
-                let length = rest.number()?;
-                let chain = (0..length).map(|_| rest.certificate(version)).collect::<Option<Vec<_>>>()?;
+                let length = reader.number()?;
+                let chain = (0..length).map(|_| reader.certificate(version)).collect::<Option<Vec<_>>>()?;
                 store.trusted.extend(chain.first().cloned());
                 store.keys.push(KeyEntry { alias, key, chain });
             }
-            2 => store.trusted.push(rest.certificate(version)?),
+            TRUSTED_CERTIFICATE => store.trusted.push(reader.certificate(version)?),
             _ => return None,
         }
     }
     Some(store)
 }
 
-/// A key, XORed with a chain of digests that begins with password and salt. `None` if the password is not that of the key.
+/// Decrypts a key. It is XORed with a chain of SHA-1 digests that begins with the password and the salt.
+/// `None` if the key has another password.
 fn private_key(der: &[u8], password: &[u8]) -> Option<Vec<u8>> {
     let mut fields = Elements::new(der).open(tag::SEQUENCE)?;
     let _algorithm = fields.content(tag::SEQUENCE)?;
-    let (salt, rest) = fields.content(tag::OCTET_STRING)?.split_first_chunk::<DIGEST>()?;
-    let (hidden, check) = rest.split_last_chunk::<DIGEST>()?;
-    let mut link = *salt;
-    let mut key = Vec::with_capacity(hidden.len());
-    for block in hidden.chunks(DIGEST) {
-        link = Sha1::new().chain_update(password).chain_update(link).finalize().into();
-        key.extend(block.iter().zip(link).map(|(hidden, mask)| hidden ^ mask));
+    let (salt, rest) = fields.content(tag::OCTET_STRING)?.split_first_chunk::<SHA1_BYTES>()?;
+    let (encrypted, check) = rest.split_last_chunk::<SHA1_BYTES>()?;
+    let mut keystream = *salt;
+    let mut key = Vec::with_capacity(encrypted.len());
+    for block in encrypted.chunks(SHA1_BYTES) {
+        keystream = Sha1::new().chain_update(password).chain_update(keystream).finalize().into();
+        key.extend(block.iter().zip(keystream).map(|(encrypted, mask)| encrypted ^ mask));
     }
     let expected = Sha1::new().chain_update(password).chain_update(&key).finalize();
     (*expected == *check).then_some(key)

@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::{fs, io, path::Path};
 use zkfast_config::{ConfigError, tls::StoreKeys};
 
-/// Bytes that a store may have. Java's own list of authorities has some 200,000.
+/// The largest store that is read. Java's own list of authorities has about 200,000 bytes.
 pub(crate) const STORE_BYTES_MAX: u64 = 64 << 20;
 
 /// Bytes that the chains of all keys may have together: 4,000 keys with a chain of 4 KiB each. In PEM and
@@ -28,7 +28,7 @@ struct ChainBudget {
 }
 
 impl ChainBudget {
-    /// Passes `chain` on, unless it exceeds the budget.
+    /// Counts `chain` and returns it, unless it exceeds the budget.
     fn admit(
         &mut self,
         chain: Vec<CertificateDer<'static>>,
@@ -41,7 +41,7 @@ impl ChainBudget {
 /// A private key with its certificate chain, leaf first.
 #[derive(Debug)]
 pub(crate) struct KeyEntry {
-    /// Its name in the store; the kind of the key, in a PEM file.
+    /// The entry's name in the store. In a PEM file, it is the label of the key's block.
     pub(crate) alias: String,
     /// A key that cannot be decrypted leaves the rest of its store usable: a trust store needs no keys.
     pub(crate) key: Result<PrivateKeyDer<'static>, StoreError>,
@@ -69,7 +69,7 @@ pub(crate) enum StoreError {
     ChainsTooLarge,
     #[error("is no PEM, PKCS12 or JKS store")]
     UnknownKind,
-    /// A store of Java that no version of ZooKeeper can use here.
+    /// A Java store of the named type, which is not supported.
     #[error("is a {0} store")]
     Foreign(&'static str),
     /// The store is corrupt in the named part.
@@ -128,8 +128,8 @@ pub(crate) fn unusable(store: &StoreKeys, rest: &str, fix: &'static str) -> Conf
 
 /// Reads the store at `path`.
 pub(crate) fn read(path: &Path, password: &str) -> Result<Store, StoreError> {
-    let facts = fs::metadata(path).map_err(StoreError::Unreadable)?;
-    if facts.len() > STORE_BYTES_MAX {
+    let metadata = fs::metadata(path).map_err(StoreError::Unreadable)?;
+    if metadata.len() > STORE_BYTES_MAX {
         return Err(StoreError::TooLarge);
     }
     parse(&fs::read(path).map_err(StoreError::Unreadable)?, password)
@@ -142,7 +142,7 @@ pub(crate) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
         _ if Certificate::parse(bytes).is_some() => Err(StoreError::BareCertificate),
         // A sequence with a long or an indefinite length. Text may begin with its tag too, which is the digit 0.
         [0x30, 0x80..=0x84, ..] => pkcs12::parse(bytes, password),
-        _ if pem::is_one(bytes) => pem::parse(bytes, password),
+        _ if pem::is_pem(bytes) => pem::parse(bytes, password),
         [0x30, ..] => pkcs12::parse(bytes, password),
         _ => Err(StoreError::UnknownKind),
     }
@@ -200,9 +200,9 @@ mod tests {
     }
 
     /// The store with the integrity digest that Java appends to its entries.
-    fn sealed(entries: &[u8]) -> Vec<u8> {
-        let seal = Sha1::new().chain_update("Mighty Aphrodite").chain_update(entries).finalize();
-        [entries, &seal].concat()
+    fn with_digest(entries: &[u8]) -> Vec<u8> {
+        let digest = Sha1::new().chain_update("Mighty Aphrodite").chain_update(entries).finalize();
+        [entries, &digest].concat()
     }
 
     /// Danger: a small file takes memory for its keys times its certificates, even for empty ones.
@@ -229,9 +229,9 @@ mod tests {
         assert_eq!((entry.alias.as_str(), entry.chain.len(), store.unmarked), ("a", 1, 0));
         let certificate = entry.chain[0].to_vec();
         let jks = jks_entries(&certificate);
-        let closed = parse(&sealed(&jks), "").expect("a good store").keys.remove(0).key;
+        let closed = parse(&with_digest(&jks), "").expect("a good store").keys.remove(0).key;
         assert!(matches!(closed, Err(StoreError::WrongKeyPassword(alias)) if alias == "a"));
-        assert!(matches!(parse(&sealed(&jks), "x"), Err(StoreError::WrongPassword)));
+        assert!(matches!(parse(&with_digest(&jks), "x"), Err(StoreError::WrongPassword)));
         let text = STANDARD.encode(&certificate);
         let pem = format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n").into_bytes();
         assert_eq!(parse(&pem, "").expect("a good store").trusted, [entry.chain[0].clone()]);
@@ -264,7 +264,7 @@ mod tests {
                 let _ = (fields.subject_name(), fields.uses(), hosts::is_named(&fields, "b.a"));
             }
             let _ = parse(&changed(&pkcs12), "");
-            let _ = parse(&sealed(&changed(&jks)), "");
+            let _ = parse(&with_digest(&changed(&jks)), "");
             let _ = parse(&changed(&pem), "");
         }
     }

@@ -9,7 +9,7 @@ const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 
 /// Whether `bytes` contain a PEM block.
-pub(super) fn is_one(bytes: &[u8]) -> bool {
+pub(super) fn is_pem(bytes: &[u8]) -> bool {
     bytes.windows(BEGIN.len()).any(|window| window == BEGIN.as_bytes())
 }
 
@@ -32,7 +32,7 @@ pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
         match label {
             "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => {
                 let mut der = der()?;
-                // OpenSSL puts its marks of trust after the certificate. Java ignores them too.
+                // OpenSSL puts its trust settings after the certificate. Java ignores them too.
                 der.truncate(Elements::new(&der).next().map_or(der.len(), |element| element.whole.len()));
                 certificates.push(CertificateDer::from(der));
             }

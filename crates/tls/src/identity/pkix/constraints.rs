@@ -1,6 +1,6 @@
 //! Name constraints (RFC 5280, 4.2.1.10): the names for which an authority may issue certificates.
 
-use super::{Defect, NAME_CONSTRAINTS, Profile, Rejection};
+use super::{Defect, NAME_CONSTRAINTS, ParsedCertificate, Rejection};
 use crate::identity::{
     der::{Elements, tag},
     hosts::{self, ADDRESS, NAME},
@@ -15,7 +15,8 @@ const URI: u8 = 0x86;
 /// The attribute emailAddress.
 const MAIL_ATTRIBUTE: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x09, 0x01];
 
-/// Names times constraints, for one certificate: a handshake can carry enough of both to keep a thread busy for minutes.
+/// The limit on names times constraints for one certificate. A handshake could otherwise carry enough of both
+/// to keep a thread busy for minutes.
 const COMPARISONS_MAX: usize = 100_000;
 
 /// A name or a subtree of names, as tag and content. The content of a directory name is its components.
@@ -23,21 +24,21 @@ type Name = (u8, Vec<u8>);
 
 /// Checks the certificates `below` an authority. `checks_common_name` says that a CN counts as a host name.
 pub(super) fn check(
-    authority: &Profile<'_>,
-    below: &[&Profile<'_>],
+    authority: &ParsedCertificate<'_>,
+    below: &[&ParsedCertificate<'_>],
     checks_common_name: bool,
 ) -> Result<(), Rejection> {
     let Some(extension) = authority.extension(NAME_CONSTRAINTS) else { return Ok(()) };
     let [permitted, excluded] =
         subtrees(extension.value).ok_or_else(|| authority.malformed("nameConstraints"))?;
-    for (index, profile) in below.iter().enumerate() {
-        if index + 1 < below.len() && profile.is_self_issued() {
+    for (index, parsed) in below.iter().enumerate() {
+        if index + 1 < below.len() && parsed.is_self_issued() {
             continue;
         }
         let names =
-            names_of(profile, checks_common_name).ok_or_else(|| profile.malformed("a subjectAltName"))?;
+            names_of(parsed, checks_common_name).ok_or_else(|| parsed.malformed("a subjectAltName"))?;
         if names.len() * (permitted.len() + excluded.len()) > COMPARISONS_MAX {
-            return Err(profile.refusal(
+            return Err(parsed.refusal(
                 Defect::Other,
                 "has too many names to check them against nameConstraints: use fewer",
             ));
@@ -45,10 +46,10 @@ pub(super) fn check(
         if let Some(name) = names.iter().find(|name| !is_allowed(name, &permitted, &excluded)) {
             let rest = format!(
                 "has the name {}, which the nameConstraints of {} do not allow: issue it with names that they allow",
-                shown(name),
+                name_for_log(name),
                 names::logged(authority.fields.subject)
             );
-            return Err(profile.refusal(Defect::Other, &rest));
+            return Err(parsed.refusal(Defect::Other, &rest));
         }
     }
     Ok(())
@@ -62,7 +63,7 @@ fn subtrees(mut value: Elements<'_>) -> Option<[Vec<Name>; 2]> {
         while !subtrees.is_empty() {
             let mut subtree = subtrees.open(tag::SEQUENCE)?;
             names.push(next_name(&mut subtree)?);
-            // Nobody supports a minimum or maximum distance.
+            // A minimum or maximum distance is not supported.
             if subtree.tagged_number(tag::IMPLICIT_0).unwrap_or(0) != 0 || !subtree.is_empty() {
                 return None;
             }
@@ -83,9 +84,9 @@ fn next_name(elements: &mut Elements<'_>) -> Option<Name> {
 }
 
 /// The names that constraints apply to (`NameConstraintsExtension.verify`).
-fn names_of(profile: &Profile<'_>, with_common_name: bool) -> Option<Vec<Name>> {
-    let subject = profile.fields.subject;
-    let (mut entries, mut all) = (profile.fields.alternative_names()?, Vec::new());
+fn names_of(parsed: &ParsedCertificate<'_>, with_common_name: bool) -> Option<Vec<Name>> {
+    let subject = parsed.fields.subject;
+    let (mut entries, mut all) = (parsed.fields.alternative_names()?, Vec::new());
     while !entries.is_empty() {
         all.push(next_name(&mut entries)?);
     }
@@ -120,7 +121,7 @@ fn is_allowed(name: &Name, permitted: &[Name], excluded: &[Name]) -> bool {
         && excluded.iter().filter(of_kind).all(|(_, subtree)| {
             let covers = match *kind {
                 // A wildcard stands for an excluded host too.
-                NAME => hosts::fits(name, &String::from_utf8_lossy(subtree)),
+                NAME => hosts::matches_pattern(name, &String::from_utf8_lossy(subtree)),
                 // The same text in another string type is the same identity in ACLs.
                 DIRECTORY => names::by_text(name).starts_with(&names::by_text(subtree)),
                 _ => false,
@@ -129,7 +130,7 @@ fn is_allowed(name: &Name, permitted: &[Name], excluded: &[Name]) -> bool {
         })
 }
 
-/// Whether a name lies in a subtree of its kind; `None` if that cannot be told.
+/// Whether a name lies in a subtree of its kind; `None` if that cannot be determined.
 fn contains(kind: u8, subtree: &[u8], name: &[u8]) -> Option<bool> {
     if kind == DIRECTORY {
         return Some(names::canonical(name).starts_with(&names::canonical(subtree)));
@@ -155,7 +156,7 @@ fn contains(kind: u8, subtree: &[u8], name: &[u8]) -> Option<bool> {
     }
 }
 
-fn shown((kind, name): &Name) -> String {
+fn name_for_log((kind, name): &Name) -> String {
     let address = <[u8; 4]>::try_from(&name[..])
         .map(IpAddr::from)
         .or(<[u8; 16]>::try_from(&name[..]).map(IpAddr::from));

@@ -1,5 +1,5 @@
-//! The rules for a chain of certificates (RFC 5280, 6.1), as Java's PKIX validator applies them for Apache's server. Signatures and
-//! revocation are checked by `tls/trust`, which also finds the chain.
+//! The rules for a chain of certificates (RFC 5280, 6.1), as Java's PKIX validator applies them for Apache's
+//! server. Signatures and revocation are checked in `trust.rs`, which also finds the chain.
 //!
 //! For a trust anchor (a CA in the trust store), Java checks only that it is a CA, and ignores its dates, path length and
 //! purposes. Three rules are stricter here, and docs/reference/differences.md lists them: a version 1 certificate is a CA only if it is
@@ -26,7 +26,7 @@ const INHIBIT_ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x36];
 const NETSCAPE_TYPE: &[u8] = &[0x60, 0x86, 0x48, 0x01, 0x86, 0xf8, 0x42, 0x01, 0x01];
 
 /// The extensions that may be critical.
-const UNDERSTOOD: [&[u8]; 9] = [
+const SUPPORTED_CRITICAL: [&[u8]; 9] = [
     KEY_USAGE,
     ALTERNATIVE_NAME,
     BASIC_CONSTRAINTS,
@@ -41,7 +41,7 @@ const UNDERSTOOD: [&[u8]; 9] = [
 /// Bits of keyUsage.
 const DIGITAL_SIGNATURE: u8 = 0x80;
 const CERTIFICATE_SIGN: u8 = 0x04;
-const LIST_SIGN: u8 = 0x02;
+const CRL_SIGN: u8 = 0x02;
 
 /// Purposes of extendedKeyUsage. Java takes Microsoft's and Netscape's Server Gated Crypto for serverAuth.
 const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
@@ -86,24 +86,24 @@ impl Rejection {
     }
 }
 
-/// A certificate with its extensions.
+/// A certificate with its parsed extensions.
 #[derive(Debug)]
-pub(crate) struct Profile<'a> {
+pub(crate) struct ParsedCertificate<'a> {
     pub(crate) fields: Certificate<'a>,
     extensions: Vec<X509Extension<'a>>,
 }
 
-impl<'a> Profile<'a> {
+impl<'a> ParsedCertificate<'a> {
     pub(crate) fn of(certificate: &Certificate<'a>) -> Result<Self, Rejection> {
-        let mut profile = Self { fields: *certificate, extensions: Vec::new() };
-        profile.extensions = certificate.extensions().ok_or_else(|| profile.malformed("an extension"))?;
-        profile.extensions.sort_unstable_by_key(|extension| extension.name);
-        if profile.extensions.windows(2).any(|pair| pair[0].name == pair[1].name) {
-            return Err(profile.refusal(Defect::Other, "has one extension twice: reissue it"));
+        let mut parsed = Self { fields: *certificate, extensions: Vec::new() };
+        parsed.extensions = certificate.extensions().ok_or_else(|| parsed.malformed("an extension"))?;
+        parsed.extensions.sort_unstable_by_key(|extension| extension.name);
+        if parsed.extensions.windows(2).any(|pair| pair[0].name == pair[1].name) {
+            return Err(parsed.refusal(Defect::Other, "has one extension twice: reissue it"));
         }
         match certificate.subject_name() {
-            Some(_) => Ok(profile),
-            None => Err(profile.malformed("a subject")),
+            Some(_) => Ok(parsed),
+            None => Err(parsed.malformed("a subject")),
         }
     }
 
@@ -138,25 +138,26 @@ impl<'a> Profile<'a> {
         is_authority.then(|| constraints.number().unwrap_or(u32::MAX))
     }
 
-    /// Whether it says `CA:true`.
+    /// Whether its basicConstraints have `CA:true`.
     pub(crate) fn is_authority(&self) -> bool {
         self.path_length().is_some()
     }
 
-    pub(crate) fn may_sign_lists(&self) -> bool {
-        self.allows(KEY_USAGE, LIST_SIGN)
+    pub(crate) fn may_sign_crls(&self) -> bool {
+        self.allows(KEY_USAGE, CRL_SIGN)
     }
 
-    /// May it issue certificates, as an intermediate?
+    /// Checks that the certificate may issue others as an intermediate CA.
     fn check_issuer(&self) -> Result<(), Rejection> {
-        let lack = if !self.is_authority() {
+        let missing = if !self.is_authority() {
             "basicConstraints=CA:true"
         } else if !self.allows(KEY_USAGE, CERTIFICATE_SIGN) {
             "keyCertSign in its keyUsage"
         } else {
             return Ok(());
         };
-        let rest = format!("may not issue others, for it lacks {lack}: add that, or use another authority");
+        let rest =
+            format!("may not issue others, for it lacks {missing}: add that, or use another authority");
         Err(self.refusal(Defect::Issuer, &rest))
     }
 
@@ -182,8 +183,9 @@ impl<'a> Profile<'a> {
     }
 
     pub(crate) fn check_critical(&self) -> Result<(), Rejection> {
-        let is_unknown =
-            |extension: &&X509Extension<'_>| extension.is_critical && !UNDERSTOOD.contains(&extension.name);
+        let is_unknown = |extension: &&X509Extension<'_>| {
+            extension.is_critical && !SUPPORTED_CRITICAL.contains(&extension.name)
+        };
         let Some(extension) = self.extensions.iter().find(is_unknown) else { return Ok(()) };
         let name = names::quoted(&dotted(extension.name).unwrap_or_default());
         let rest =
@@ -205,7 +207,7 @@ impl<'a> Profile<'a> {
                 .flatten()
                 .any(|purpose| purposes.contains(&purpose.content))
         });
-        let lack = if !self.allows(KEY_USAGE, DIGITAL_SIGNATURE) {
+        let missing = if !self.allows(KEY_USAGE, DIGITAL_SIGNATURE) {
             "digitalSignature in its keyUsage".to_owned()
         } else if !has_purpose {
             format!("{name}Auth in its extendedKeyUsage")
@@ -214,7 +216,7 @@ impl<'a> Profile<'a> {
         } else {
             return Ok(());
         };
-        Err(self.refusal(Defect::Purpose, &format!("is not for a TLS {name}: issue it with {lack}")))
+        Err(self.refusal(Defect::Purpose, &format!("is not for a TLS {name}: issue it with {missing}")))
     }
 }
 
@@ -238,11 +240,10 @@ impl Certificate<'_> {
 
     /// The permitted uses; `None` if an extension is malformed.
     pub fn uses(&self) -> Option<Uses> {
-        let profile = Profile::of(self).ok()?;
-        let identifies = |role| profile.check_critical().is_ok() && profile.check_role(role).is_ok();
+        let parsed = ParsedCertificate::of(self).ok()?;
+        let identifies = |role| parsed.check_critical().is_ok() && parsed.check_role(role).is_ok();
         Some(Uses {
-            issues: profile.check_anchor().is_ok(),
-            is_authority: profile.is_authority(),
+            issues: parsed.check_anchor().is_ok(),
             identifies_clients: identifies(TlsRole::Client),
             identifies_servers: identifies(TlsRole::Server),
         })
@@ -251,20 +252,20 @@ impl Certificate<'_> {
 
 /// Checks a chain whose signatures are good. `chain` begins with the certificate that `anchor` has issued and ends with the leaf.
 pub(crate) fn check_chain(
-    anchor: &Profile<'_>,
-    chain: &[&Profile<'_>],
+    anchor: &ParsedCertificate<'_>,
+    chain: &[&ParsedCertificate<'_>],
     role: TlsRole,
     now: OffsetDateTime,
 ) -> Result<(), Rejection> {
     let (leaf, intermediates) = chain.split_last().expect("a chain has a leaf");
     anchor.check_anchor()?;
-    for profile in chain {
-        profile.check_dates(now)?;
-        profile.check_critical()?;
+    for parsed in chain {
+        parsed.check_dates(now)?;
+        parsed.check_critical()?;
     }
     for (index, issuer) in intermediates.iter().enumerate() {
         issuer.check_issuer()?;
-        let below = intermediates[index + 1..].iter().filter(|profile| !profile.is_self_issued()).count();
+        let below = intermediates[index + 1..].iter().filter(|parsed| !parsed.is_self_issued()).count();
         if let Some(limit) = issuer.path_length().filter(|limit| below > *limit as usize) {
             let rest = format!(
                 "allows {limit} authorities below it (pathlen), and the chain has {below}: use a shorter chain"
@@ -273,7 +274,8 @@ pub(crate) fn check_chain(
         }
         constraints::check(issuer, &chain[index + 1..], true)?;
     }
-    // Without the rule about CNs, which is Java's own: Java does not apply it to anchors either.
+    // A CN does not count as a host name here. That rule is Java's own, and Java does not apply it to anchors
+    // either.
     constraints::check(anchor, chain, false)?;
     policies::check(chain)?;
     leaf.check_role(role)
@@ -300,10 +302,10 @@ mod tests {
         let good = STANDARD.decode(EVERYTHING).expect("base64");
         let now = Certificate::parse(&good).expect("a certificate").begin;
         let is_accepted = |der: &[u8]| {
-            let profile = Certificate::parse(der).and_then(|certificate| Profile::of(&certificate).ok());
-            profile.is_some_and(|profile| {
-                check_chain(&profile, &[&profile, &profile], TlsRole::Client, now).is_ok()
-            })
+            let parsed =
+                Certificate::parse(der).and_then(|certificate| ParsedCertificate::of(&certificate).ok());
+            parsed
+                .is_some_and(|parsed| check_chain(&parsed, &[&parsed, &parsed], TlsRole::Client, now).is_ok())
         };
         assert!(is_accepted(&good));
         let mut rng = fastrand::Rng::with_seed(7);
