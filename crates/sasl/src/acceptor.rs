@@ -4,7 +4,7 @@ use crate::{
     digest,
     gss::GssUsage,
     jaas::Section,
-    kerberos::{KerberosKeys, TicketTaken},
+    kerberos::{KerberosKeys, KerberosServer},
     terms::{Audience, LoginStep, Refusal, UnfitSection},
 };
 use std::{
@@ -59,9 +59,6 @@ fn passwords(section: &Section) -> Result<Arc<Passwords>, UnfitSection> {
 
 impl Acceptor {
     /// Creates an acceptor from a section with `user_NAME="PASSWORD"`, or with a principal and its keytab.
-    ///
-    /// # Errors
-    /// If it has neither, the keytab lacks the principal, or Kerberos is not installed.
     pub fn new(section: &Section, audience: Audience) -> Result<Self, UnfitSection> {
         if let Some(module) = section.kerberos() {
             return Ok(Self(Secrets::Kerberos(KerberosKeys::new(section, module, GssUsage::Accept)?.into())));
@@ -69,8 +66,8 @@ impl Acceptor {
         Ok(Self(Secrets::Passwords(audience, Users(Arc::new(passwords(section)?.into())))))
     }
 
-    /// Takes the users of `section`, also for the logins that are under way. Returns the changes, or `None`
-    /// if this acceptor or the section uses Kerberos; nothing is replaced then.
+    /// Replaces the users by those of `section`, also for the logins in progress, and returns the changes. If
+    /// this acceptor or the section uses Kerberos, it replaces nothing and returns `None`.
     ///
     /// # Errors
     /// If the section names no user. The old users stay.
@@ -108,8 +105,8 @@ enum Stage {
     Fresh(Secrets),
     Challenged { audience: Audience, users: Users, nonce: String },
     Proven { users: Users, name: String },
-    Ticket(TicketTaken),
-    Over,
+    Kerberos(KerberosServer),
+    Finished,
 }
 
 impl Accepting {
@@ -118,19 +115,17 @@ impl Accepting {
         matches!(&self.0, Stage::Proven { users, name } if !users.current().contains_key(name))
     }
 
-    /// Takes the next token; there are three at most.
+    /// Processes the client's next token. A login has at most three.
     ///
     /// # Errors
     /// If the token is invalid. After a failure or a completed login, every further token is rejected.
     pub fn step(&mut self, token: &[u8]) -> Result<LoginStep, Refusal> {
-        let (step, stage) = match std::mem::replace(&mut self.0, Stage::Over) {
+        let (step, stage) = match std::mem::replace(&mut self.0, Stage::Finished) {
             // The server sends the first challenge; the client's initial token is ignored.
             Stage::Fresh(Secrets::Passwords(audience, users)) => {
                 let nonce = digest::nonce()?;
-                (
-                    LoginStep::Challenge(digest::challenge(audience, &nonce)),
-                    Stage::Challenged { audience, users, nonce },
-                )
+                let challenge = digest::challenge(audience, &nonce);
+                (LoginStep::Challenge(challenge), Stage::Challenged { audience, users, nonce })
             }
             Stage::Challenged { audience, users, nonce } => {
                 let step = digest::verify(audience, &nonce, &users.current(), token)?;
@@ -139,17 +134,17 @@ impl Accepting {
                 }
                 return Ok(step);
             }
-            // The connection may keep its identity, so its user must stay known.
+            // The stage must stay, so that `is_revoked` still knows the connection's user.
             proven @ Stage::Proven { .. } => {
                 self.0 = proven;
-                return Err(Refusal::over());
+                return Err(Refusal::finished());
             }
             Stage::Fresh(Secrets::Kerberos(keys)) => {
-                let (taken, step) = TicketTaken::new(&keys, token)?;
-                (step, Stage::Ticket(taken))
+                let (server, step) = KerberosServer::new(&keys, token)?;
+                (step, Stage::Kerberos(server))
             }
-            Stage::Ticket(mut taken) => (taken.step(token)?, Stage::Ticket(taken)),
-            Stage::Over => return Err(Refusal::over()),
+            Stage::Kerberos(mut server) => (server.step(token)?, Stage::Kerberos(server)),
+            Stage::Finished => return Err(Refusal::finished()),
         };
         if let LoginStep::Challenge(_) = step {
             self.0 = stage;

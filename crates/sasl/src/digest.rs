@@ -1,4 +1,5 @@
-//! DIGEST-MD5 (RFC 2831), for authentication alone: challenge, response, and the server's proof that it knows the password too.
+//! The SASL mechanism DIGEST-MD5 (RFC 2831), for authentication only. The server sends a challenge. The
+//! client's response proves that it knows the password, and the server's last token proves the same.
 
 use crate::{
     directives::{Directives, put_quoted},
@@ -8,8 +9,8 @@ use md5::{Digest, Md5};
 use std::collections::BTreeMap;
 use subtle::ConstantTimeEq;
 
-/// Each nonce is used once.
-const FIRST_USE: &str = "00000001";
+/// The nonce count, `nc-value` in the RFC. Each nonce is used once.
+const NC_VALUE: &str = "00000001";
 
 /// The values that both ends sign.
 struct Exchange<'a> {
@@ -21,8 +22,8 @@ struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    /// The client's proof and the server's (2.1.2.1, 2.1.3).
-    fn authenticator(&self, user: &[u8], password: &[u8]) -> [String; 2] {
+    /// The client's proof and the server's proof (RFC 2831, 2.1.2.1 and 2.1.3).
+    fn proofs(&self, user: &[u8], password: &[u8]) -> [String; 2] {
         let hash = |parts: &[&[u8]]| Md5::digest(parts.join(&b':'));
         let hex = |parts: &[&[u8]]| format!("{:032x}", u128::from_be_bytes(hash(parts).into()));
         let secret = hash(&[user, self.realm, password]);
@@ -30,13 +31,13 @@ impl Exchange<'_> {
         let key = hex(&key);
         ["AUTHENTICATE", ""].map(|method| {
             let target = hex(&[method.as_bytes(), self.uri]);
-            hex(&[key.as_bytes(), self.nonce, FIRST_USE.as_bytes(), self.cnonce, b"auth", target.as_bytes()])
+            hex(&[key.as_bytes(), self.nonce, NC_VALUE.as_bytes(), self.cnonce, b"auth", target.as_bytes()])
         })
     }
 }
 
-/// Text as the RFC and Java hash it: in ISO 8859-1 if that has all its letters.
-fn narrowed(text: &str) -> Vec<u8> {
+/// Encodes text as the RFC and Java hash it: in ISO 8859-1 if all its characters fit, and otherwise in UTF-8.
+fn latin_1_or_utf_8(text: &str) -> Vec<u8> {
     text.chars().map(u8::try_from).collect::<Result<_, _>>().unwrap_or_else(|_| text.into())
 }
 
@@ -64,7 +65,7 @@ pub(crate) fn verify(
     for (name, value, expected) in [
         ("realm", directives.required("realm")?, audience.realm),
         ("nonce", directives.required("nonce")?, nonce),
-        ("nc", directives.required("nc")?, FIRST_USE),
+        ("nc", directives.required("nc")?, NC_VALUE),
         ("qop", directives.optional("qop")?.unwrap_or(b"auth"), "auth"),
         ("digest-uri", uri, audience.uri),
     ] {
@@ -86,14 +87,14 @@ pub(crate) fn verify(
     // Do the same work for an unknown user, so that timing does not reveal which users exist.
     let known = users.get(&name);
     let password = known.map_or("", String::as_str);
-    // Python's pure-sasl hashes UTF-8 whatever the letters are.
-    let authenticator = [
-        exchange.authenticator(&narrowed(&name), &narrowed(password)),
-        exchange.authenticator(name.as_bytes(), password.as_bytes()),
+    // Python's pure-sasl always hashes UTF-8, so both encodings are accepted.
+    let proofs = [
+        exchange.proofs(&latin_1_or_utf_8(&name), &latin_1_or_utf_8(password)),
+        exchange.proofs(name.as_bytes(), password.as_bytes()),
     ];
-    match (known, authenticator.iter().find(|[expected, _]| expected.as_bytes().ct_eq(response).into())) {
-        (Some(_), Some([_, own])) => {
-            Ok(LoginStep::Proven { token: Some(format!("rspauth={own}").into()), name })
+    match (known, proofs.iter().find(|[expected, _]| expected.as_bytes().ct_eq(response).into())) {
+        (Some(_), Some([_, server_proof])) => {
+            Ok(LoginStep::Proven { token: Some(format!("rspauth={server_proof}").into()), name })
         }
         (Some(_), None) => Err(Refusal::new(format!("wrong password for user {name:?}"))),
         // The name is not logged: it may be a password in the wrong field.
@@ -116,20 +117,20 @@ pub(crate) fn respond(
         uri: audience.uri.as_bytes(),
         authzid: Some(user.as_bytes()),
     };
-    let [own, owed] = exchange.authenticator(&narrowed(user), &narrowed(password));
-    let mut token = format!("charset=utf-8,nc={FIRST_USE},qop=auth,response={own}").into_bytes();
+    let [client_proof, server_proof] = exchange.proofs(&latin_1_or_utf_8(user), &latin_1_or_utf_8(password));
+    let mut token = format!("charset=utf-8,nc={NC_VALUE},qop=auth,response={client_proof}").into_bytes();
     put_quoted(&mut token, "username", user.as_bytes());
     put_quoted(&mut token, "realm", exchange.realm);
     put_quoted(&mut token, "nonce", exchange.nonce);
     put_quoted(&mut token, "cnonce", exchange.cnonce);
     put_quoted(&mut token, "digest-uri", exchange.uri);
     put_quoted(&mut token, "authzid", user.as_bytes());
-    Ok((token, owed))
+    Ok((token, server_proof))
 }
 
 /// Checks the server's last token.
-pub(crate) fn confirm(owed: &str, token: &[u8]) -> Result<(), Refusal> {
-    let is_right = Directives::parse(token)?.required("rspauth")?.ct_eq(owed.as_bytes());
+pub(crate) fn confirm(server_proof: &str, token: &[u8]) -> Result<(), Refusal> {
+    let is_right = Directives::parse(token)?.required("rspauth")?.ct_eq(server_proof.as_bytes());
     if is_right.into() { Ok(()) } else { Err(Refusal::new("the server does not know the password")) }
 }
 
@@ -145,10 +146,10 @@ mod tests {
                      nc=00000001,cnonce=\"OA6MHXh6VqTrRk\",digest-uri=\"imap/elwood.innosoft.com\",\
                      response=d388dad90d4bbd760a152321f2143af7,qop=auth";
         let users = BTreeMap::from([("chris".to_owned(), "secret".to_owned())]);
-        let judge = |token: &str| verify(audience, "OA6MG9tEQGm2hh", &users, token.as_bytes());
+        let verify_token = |token: &str| verify(audience, "OA6MG9tEQGm2hh", &users, token.as_bytes());
         let proof = b"rspauth=ea40f60335c427b5527b84dbabcdfffd".to_vec();
-        assert_eq!(judge(token), Ok(LoginStep::Proven { token: Some(proof), name: "chris".into() }));
-        assert_eq!(judge(&token.replace(',', " ,\r\n ").replace("nc=", "NC = ")), judge(token));
+        assert_eq!(verify_token(token), Ok(LoginStep::Proven { token: Some(proof), name: "chris".into() }));
+        assert_eq!(verify_token(&token.replace(',', " ,\r\n ").replace("nc=", "NC = ")), verify_token(token));
         for (old, new) in [
             ("af7", "af8"),
             ("af7", "af"),
@@ -157,7 +158,7 @@ mod tests {
             ("=auth", "=auth,username=super"),
             ("00000001", "00000002"),
         ] {
-            assert!(judge(&token.replace(old, new)).is_err(), "{new}");
+            assert!(verify_token(&token.replace(old, new)).is_err(), "{new}");
         }
     }
 }

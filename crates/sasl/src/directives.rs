@@ -2,7 +2,7 @@
 
 use crate::terms::Refusal;
 
-/// RFC 2831, 2.1.2.
+/// The longest token (RFC 2831, 2.1.2).
 const BYTES_MAX: usize = 4096;
 
 /// The directives of one token, without their quotes.
@@ -20,8 +20,8 @@ impl<'a> Directives<'a> {
                 [] => return Ok(Self(all)),
                 [b',', rest @ ..] => rest,
                 rest => {
-                    let (name, rest) = until(rest, b'=');
-                    let (value, rest) = rest.get(1..).and_then(value).ok_or_else(broken)?;
+                    let (name, rest) = split_before(rest, b'=');
+                    let (value, rest) = rest.get(1..).and_then(parse_value).ok_or_else(broken)?;
                     all.push((name.trim_ascii(), value));
                     rest
                 }
@@ -31,7 +31,7 @@ impl<'a> Directives<'a> {
 
     /// The value of a directive that may occur at most once.
     pub(crate) fn optional(&self, name: &str) -> Result<Option<&[u8]>, Refusal> {
-        let mut found = self.0.iter().filter(|(own, _)| own.eq_ignore_ascii_case(name.as_bytes()));
+        let mut found = self.0.iter().filter(|(key, _)| key.eq_ignore_ascii_case(name.as_bytes()));
         match (found.next(), found.next()) {
             (first, None) => Ok(first.map(|(_, value)| &value[..])),
             (_, Some(_)) => Err(Refusal::new(format!("the token of DIGEST-MD5 has {name} twice"))),
@@ -44,14 +44,14 @@ impl<'a> Directives<'a> {
     }
 }
 
-fn until(bytes: &[u8], end: u8) -> (&[u8], &[u8]) {
+fn split_before(bytes: &[u8], end: u8) -> (&[u8], &[u8]) {
     bytes.split_at(bytes.iter().position(|byte| *byte == end).unwrap_or(bytes.len()))
 }
 
-/// A value, and what follows it.
-fn value(bytes: &[u8]) -> Option<(Vec<u8>, &[u8])> {
+/// Parses a quoted or bare value. Returns it, and the bytes after it.
+fn parse_value(bytes: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let Some(inside) = bytes.trim_ascii_start().strip_prefix(b"\"") else {
-        let (value, rest) = until(bytes, b',');
+        let (value, rest) = split_before(bytes, b',');
         return Some((value.trim_ascii().to_vec(), rest));
     };
     let (mut value, mut bytes) = (Vec::new(), inside.iter());

@@ -4,7 +4,7 @@ use crate::{
     digest,
     gss::GssUsage,
     jaas::Section,
-    kerberos::{KerberosKeys, TicketShown},
+    kerberos::{KerberosClient, KerberosKeys},
     terms::{Audience, Refusal, UnfitSection},
 };
 use std::{fmt, sync::Arc};
@@ -27,9 +27,6 @@ struct Account {
 
 impl Initiator {
     /// Creates an initiator from a section with `username` and `password`, or with a keytab or a ticket cache.
-    ///
-    /// # Errors
-    /// If it has none of them, the keytab lacks the principal, or Kerberos is not installed.
     pub fn new(section: &Section, audience: Audience) -> Result<Self, UnfitSection> {
         match (section.kerberos(), section.option("username"), section.option("password")) {
             (Some(module), ..) => {
@@ -43,7 +40,7 @@ impl Initiator {
         }
     }
 
-    /// For DIGEST-MD5, without a file.
+    /// Creates an initiator for DIGEST-MD5 without a JAAS file.
     pub fn with_password(user: &str, password: &str, audience: Audience) -> Self {
         Self(Secret::Password(
             Account { audience, user: user.to_owned(), password: password.to_owned() }.into(),
@@ -55,18 +52,16 @@ impl Initiator {
         matches!(self.0, Secret::Kerberos(_))
     }
 
-    /// A login and its first token. `service_principal`, such as `zookeeper/host`, counts for Kerberos alone.
-    ///
-    /// # Errors
-    /// If no ticket can be obtained.
+    /// Starts a login, and returns it with its first token. Only Kerberos uses `service_principal`, such as
+    /// `zookeeper/host`.
     pub fn begin(&self, service_principal: &str) -> Result<(Initiating, Vec<u8>), Refusal> {
         match &self.0 {
             Secret::Password(account) => {
                 Ok((Initiating(Stage::AwaitsChallenge(Arc::clone(account))), Vec::new()))
             }
             Secret::Kerberos(keys) => {
-                let (shown, token) = TicketShown::new(keys, service_principal)?;
-                Ok((Initiating(Stage::Ticket(shown)), token))
+                let (client, token) = KerberosClient::new(keys, service_principal)?;
+                Ok((Initiating(Stage::Kerberos(client)), token))
             }
         }
     }
@@ -77,41 +72,38 @@ pub struct Initiating(Stage);
 
 enum Stage {
     AwaitsChallenge(Arc<Account>),
-    Responded { owed: String },
-    Ticket(TicketShown),
+    Responded { expected_proof: String },
+    Kerberos(KerberosClient),
     Complete,
     Failed,
 }
 
 impl Initiating {
     /// Processes the server's token and returns the response, if any. An empty response must be sent too.
-    ///
-    /// # Errors
-    /// If the server fails to authenticate.
     pub fn step(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
         let answer;
         (answer, self.0) = match std::mem::replace(&mut self.0, Stage::Failed) {
             Stage::AwaitsChallenge(account) => {
-                let (response, owed) =
+                let (response, expected_proof) =
                     digest::respond(account.audience, &account.user, &account.password, token)?;
-                (Some(response), Stage::Responded { owed })
+                (Some(response), Stage::Responded { expected_proof })
             }
-            Stage::Responded { owed } => {
-                digest::confirm(&owed, token)?;
+            Stage::Responded { expected_proof } => {
+                digest::confirm(&expected_proof, token)?;
                 (None, Stage::Complete)
             }
-            Stage::Ticket(mut shown) => {
-                let (answer, is_last) = shown.step(token)?;
-                (Some(answer), if is_last { Stage::Complete } else { Stage::Ticket(shown) })
+            Stage::Kerberos(mut client) => {
+                let (answer, is_last) = client.step(token)?;
+                (Some(answer), if is_last { Stage::Complete } else { Stage::Kerberos(client) })
             }
             // With Kerberos the server's final message has no token.
             Stage::Complete if token.is_empty() => (None, Stage::Complete),
-            Stage::Complete | Stage::Failed => return Err(Refusal::over()),
+            Stage::Complete | Stage::Failed => return Err(Refusal::finished()),
         };
         Ok(answer)
     }
 
-    /// Whether the server has proved itself, and this end has made its last token.
+    /// Whether the server has authenticated, and the client has produced its last token.
     pub fn is_complete(&self) -> bool {
         matches!(self.0, Stage::Complete)
     }

@@ -1,6 +1,6 @@
 //! JAAS files, as Java's `ConfigFile` reads them (A22): `Name { class flag key="value" ...; ... };`.
 //!
-//! Any word of such a file may be a password, or a piece of one: errors name the line, and quote nothing.
+//! Any word of such a file may be a part of a password. So errors name the line, and quote nothing.
 
 use crate::java_regex::octal;
 use std::{collections::BTreeMap, fmt, iter::Peekable, str::Chars};
@@ -48,17 +48,14 @@ impl Jaas {
         first.map_or(Ok(jaas), Err)
     }
 
-    /// The same for a file that is shared with Java programs, which have properties of their own: one that is not set only makes its
-    /// section [unusable](Self::unusable).
-    ///
-    /// # Errors
-    /// For invalid syntax or a duplicate section.
+    /// Like [`Self::parse`], but an unset property only makes its section [unusable](Self::unusable). The
+    /// file may be shared with Java programs, which set properties of their own.
     pub fn parse_by_section(
         text: &str,
         property: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, JaasError> {
-        let letters = text.chars().peekable();
-        let mut scanner = Scanner { letters, line: 1, property, unset: None };
+        let chars = text.chars().peekable();
+        let mut scanner = Scanner { chars, line: 1, property, unset: None };
         let (mut sections, mut unusable) = (BTreeMap::new(), BTreeMap::new());
         while scanner.peek()?.is_some() {
             let name = scanner.word("the name of a section, such as Server")?;
@@ -90,14 +87,14 @@ impl Jaas {
         self.sections.get(name).filter(|section| !section.modules.is_empty())
     }
 
-    /// Gives a user of a section another password; whether there is such a user.
+    /// Replaces the password of `user` in `section`. Returns whether that user exists.
     pub fn replace_password(&mut self, section: &str, user: &str, password: &str) -> bool {
         let modules = self.sections.get_mut(section).into_iter().flat_map(|section| &mut section.modules);
         let last = modules.rev().find_map(|module| module.options.get_mut(&format!("user_{user}")));
         last.map(|old| password.clone_into(old)).is_some()
     }
 
-    /// Whether some section asks for Kerberos.
+    /// Whether any section uses Kerberos.
     pub fn has_kerberos(&self) -> bool {
         self.sections.values().any(|section| section.kerberos().is_some())
     }
@@ -109,7 +106,7 @@ impl Jaas {
 }
 
 impl Section {
-    /// The module that asks for Kerberos: Sun's or IBM's.
+    /// The section's Kerberos login module, which may be Sun's or IBM's.
     pub(crate) fn kerberos(&self) -> Option<&LoginModule> {
         self.modules.iter().find(|module| module.class.ends_with(".Krb5LoginModule"))
     }
@@ -124,7 +121,8 @@ impl Section {
         if self.kerberos().is_some() { Vec::new() } else { self.users().into_keys().collect() }
     }
 
-    /// Names and passwords, of all modules: Apache does not look at the class, and Kafka's users name one of Kafka's.
+    /// The names and passwords in all modules. Apache ignores the module's class, and Kafka installations
+    /// name a class of Kafka's.
     pub(crate) fn users(&self) -> BTreeMap<String, String> {
         let options = self.modules.iter().flat_map(|module| &module.options);
         options
@@ -150,7 +148,7 @@ impl fmt::Debug for LoginModule {
 }
 
 struct Scanner<'a> {
-    letters: Peekable<Chars<'a>>,
+    chars: Peekable<Chars<'a>>,
     line: usize,
     property: &'a dyn Fn(&str) -> Option<String>,
     /// The first property of this section that is not set.
@@ -178,22 +176,23 @@ impl Scanner<'_> {
         Ok(LoginModule { class, options })
     }
 
-    /// `PropertyExpander`: `${/}` is a slash; `${{...}}` and a brace that is not closed stay.
+    /// Replaces each `${name}` by its property, as Java's `PropertyExpander` does. `${/}` is a slash.
+    /// `${{...}}` and a brace that is not closed stay unchanged.
     fn expand(&self, mut rest: &str) -> Result<String, JaasError> {
-        let mut whole = String::new();
-        while let Some((before, behind)) = rest.split_once("${")
-            && let Some((name, behind)) = behind.split_once('}')
+        let mut expanded = String::new();
+        while let Some((before, after)) = rest.split_once("${")
+            && let Some((name, after)) = after.split_once('}')
         {
-            whole += before;
-            whole += &match name {
+            expanded += before;
+            expanded += &match name {
                 "/" => name.to_owned(),
                 _ if name.starts_with('{') => format!("${{{name}}}"),
                 _ => (self.property)(name)
                     .ok_or(self.error("a property that -D has set between '${' and '}'"))?,
             };
-            rest = behind;
+            rest = after;
         }
-        Ok(whole + rest)
+        Ok(expanded + rest)
     }
 
     fn error(&self, expected: &'static str) -> JaasError {
@@ -201,60 +200,60 @@ impl Scanner<'_> {
     }
 
     fn advance(&mut self) -> Option<char> {
-        let letter = self.letters.next()?;
-        self.line += usize::from(letter == '\n' || letter == '\r' && self.letters.peek() != Some(&'\n'));
-        Some(letter)
+        let char = self.chars.next()?;
+        self.line += usize::from(char == '\n' || char == '\r' && self.chars.peek() != Some(&'\n'));
+        Some(char)
     }
 
-    /// The next letter after spaces and comments.
+    /// Skips spaces and comments, and returns the next character without consuming it.
     fn peek(&mut self) -> Result<Option<char>, JaasError> {
         loop {
-            let mut ahead = self.letters.clone();
+            let mut ahead = self.chars.clone();
             match (ahead.next(), ahead.next()) {
                 (Some('/'), Some('*')) => {
                     let unclosed = self.error("'*/' at the end of the comment that begins here");
-                    self.letters = ahead;
+                    self.chars = ahead;
                     while self.advance().ok_or(unclosed.clone())? != '*'
-                        || self.letters.next_if_eq(&'/').is_none()
+                        || self.chars.next_if_eq(&'/').is_none()
                     {}
                 }
                 (Some('/'), Some('/')) | (Some('#'), _) => {
-                    while self.advance().is_some_and(|letter| !"\r\n".contains(letter)) {}
+                    while self.advance().is_some_and(|char| !"\r\n".contains(char)) {}
                 }
-                (Some(letter), _) if letter <= ' ' || letter.is_whitespace() => drop(self.advance()),
-                (letter, _) => return Ok(letter),
+                (Some(char), _) if char <= ' ' || char.is_whitespace() => drop(self.advance()),
+                (char, _) => return Ok(char),
             }
         }
     }
 
-    fn take(&mut self, sign: char) -> Result<bool, JaasError> {
+    fn take(&mut self, symbol: char) -> Result<bool, JaasError> {
         self.peek()?;
-        Ok(self.letters.next_if_eq(&sign).is_some())
+        Ok(self.chars.next_if_eq(&symbol).is_some())
     }
 
-    fn expect(&mut self, sign: char, expected: &'static str) -> Result<(), JaasError> {
-        if self.take(sign)? { Ok(()) } else { Err(self.error(expected)) }
+    fn expect(&mut self, symbol: char, expected: &'static str) -> Result<(), JaasError> {
+        if self.take(symbol)? { Ok(()) } else { Err(self.error(expected)) }
     }
 
     /// A word, bare or in quotes.
     fn word(&mut self, expected: &'static str) -> Result<String, JaasError> {
         if let Some(quote @ ('"' | '\'')) = self.peek()? {
-            self.letters.next();
+            self.chars.next();
             return self.quoted(quote);
         }
-        let is_part = |letter: &char| letter.is_alphanumeric() || "$_-*.".contains(*letter);
-        let word: String = std::iter::from_fn(|| self.letters.next_if(is_part)).collect();
+        let is_part = |char: &char| char.is_alphanumeric() || "$_-*.".contains(*char);
+        let word: String = std::iter::from_fn(|| self.chars.next_if(is_part)).collect();
         if word.is_empty() { Err(self.error(expected)) } else { Ok(word) }
     }
 
     fn quoted(&mut self, quote: char) -> Result<String, JaasError> {
         let mut text = String::new();
         loop {
-            match self.letters.next() {
+            match self.chars.next() {
                 None | Some('\r' | '\n') => return Err(self.error("the closing quote")),
                 Some('\\') => text.extend(self.escaped()),
-                Some(letter) if letter == quote => return Ok(text),
-                Some(letter) => text.push(letter),
+                Some(char) if char == quote => return Ok(text),
+                Some(char) => text.push(char),
             }
         }
     }
@@ -269,7 +268,7 @@ impl Scanner<'_> {
             'r' => '\r',
             't' => '\t',
             'v' => '\x0b',
-            first @ '0'..='7' => octal(first, &mut self.letters)?,
+            first @ '0'..='7' => octal(first, &mut self.chars)?,
             other => other,
         })
     }
@@ -279,7 +278,7 @@ impl Scanner<'_> {
 mod tests {
     use super::*;
 
-    /// A22. Danger: a password is read otherwise than Java reads it, and its user is locked out.
+    /// A22. Danger: a password is parsed differently than in Java, and its user is locked out.
     #[test]
     fn passwords_are_read_as_java_reads_them() {
         for (written, meant) in [

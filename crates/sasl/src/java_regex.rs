@@ -1,4 +1,5 @@
-//! Java's regular expressions (`java.util.regex.Pattern`), rewritten where fancy-regex spells or means something differently.
+//! Translates Java's regular expressions (`java.util.regex.Pattern`) for fancy-regex, which differs in some
+//! syntax and meanings. The rules of `security.auth_to_local` contain such expressions.
 
 use fancy_regex::{Captures, Regex};
 use std::{fmt::Write, iter::Peekable, str::Chars};
@@ -8,7 +9,7 @@ pub(crate) fn compile(pattern: &str) -> Option<Regex> {
     Regex::new(&translate(pattern)?).ok()
 }
 
-/// The same for `Matcher.matches`: the pattern must cover the whole text.
+/// Like [`compile`], but the pattern must cover the whole text, as for `Matcher.matches`.
 pub(crate) fn compile_whole(pattern: &str) -> Option<Regex> {
     Regex::new(&format!("^(?:{})$", translate(pattern)?)).ok()
 }
@@ -17,9 +18,9 @@ fn translate(pattern: &str) -> Option<String> {
     let (mut out, mut chars) = (String::new(), pattern.chars().peekable());
     while let Some(char) = chars.next() {
         match char {
-            '\\' => escape(&mut chars, &mut out)?,
+            '\\' => translate_escape(&mut chars, &mut out)?,
             // `~~` is an operator in Rust's character classes.
-            '~' => literal(char, &mut out),
+            '~' => push_literal(char, &mut out),
             '(' if chars.next_if_eq(&'?').is_some() => {
                 let flags: String =
                     std::iter::from_fn(|| chars.next_if(|flag| "idmsuxU-".contains(*flag))).collect();
@@ -39,7 +40,7 @@ fn translate(pattern: &str) -> Option<String> {
 }
 
 /// Parses the escape sequence after a backslash.
-fn escape(chars: &mut Peekable<Chars<'_>>, out: &mut String) -> Option<()> {
+fn translate_escape(chars: &mut Peekable<Chars<'_>>, out: &mut String) -> Option<()> {
     let first = chars.next()?;
     let members = match first.to_ascii_lowercase() {
         _ if first == 'Q' => {
@@ -47,7 +48,7 @@ fn escape(chars: &mut Peekable<Chars<'_>>, out: &mut String) -> Option<()> {
                 if char == '\\' && chars.next_if_eq(&'E').is_some() {
                     break;
                 }
-                literal(char, out);
+                push_literal(char, out);
             }
             return Some(());
         }
@@ -67,10 +68,10 @@ fn escape(chars: &mut Peekable<Chars<'_>>, out: &mut String) -> Option<()> {
         },
         _ => {
             match first {
-                '0' => literal(octal(chars.next()?, chars)?, out),
-                'c' => literal(char::from_u32(u32::from(chars.next()?) ^ 64)?, out),
+                '0' => push_literal(octal(chars.next()?, chars)?, out),
+                'c' => push_literal(char::from_u32(u32::from(chars.next()?) ^ 64)?, out),
                 _ if first.is_ascii_alphanumeric() => out.extend(['\\', first]),
-                _ => literal(first, out),
+                _ => push_literal(first, out),
             }
             return Some(());
         }
@@ -101,13 +102,13 @@ fn property(name: &str) -> String {
     }
 }
 
-fn literal(char: char, out: &mut String) {
+fn push_literal(char: char, out: &mut String) {
     // Writing to a String cannot fail.
     let _ = write!(out, r"\x{{{:x}}}", u32::from(char));
 }
 
-/// `Matcher.appendReplacement`: `template` with the groups of `regex` as they were `found`, or with empty ones. `None` if it names a
-/// group that the pattern does not have.
+/// Expands `$1` and `${name}` in `template`, as `Matcher.appendReplacement` does. The groups come from
+/// `found`, and are empty without it. Returns `None` if the template names a group that `regex` lacks.
 pub(crate) fn replacement(
     template: &str,
     regex: &Regex,

@@ -1,4 +1,5 @@
-//! SASL logins as ZooKeeper speaks them, both ends: tokens in, a name or a refusal out (rows A20, A22, A27).
+//! ZooKeeper's SASL logins, for the client and the server. Both sides exchange tokens until the login yields
+//! a user name or a [`Refusal`] (rows A20, A22, A27).
 //!
 //! No mechanism is negotiated. A [`Section`] of a [`Jaas`] file decides: Kerberos if it names `Krb5LoginModule`, else DIGEST-MD5.
 //! A login authenticates the peer but does not protect later traffic.

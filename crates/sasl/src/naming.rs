@@ -5,21 +5,19 @@ use fancy_regex::{Captures, Regex};
 
 /// `primary[/host]@REALM`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Principal<'a> {
+struct Principal<'a> {
     /// The user or the service.
-    pub(crate) primary: &'a str,
-    /// Its instance.
-    pub(crate) host: Option<&'a str>,
-    /// The Kerberos realm.
-    pub(crate) realm: &'a str,
+    primary: &'a str,
+    host: Option<&'a str>,
+    realm: &'a str,
 }
 
 impl<'a> Principal<'a> {
     /// `None` if the name has no realm, too many components, or a backslash (which escapes `/` and `@`).
-    pub(crate) fn parse(name: &'a str) -> Option<Self> {
-        let (own, realm) = name.split_once('@')?;
+    fn parse(name: &'a str) -> Option<Self> {
+        let (components, realm) = name.split_once('@')?;
         let (primary, host) =
-            own.split_once('/').map_or((own, None), |(primary, host)| (primary, Some(host)));
+            components.split_once('/').map_or((components, None), |(primary, host)| (primary, Some(host)));
         let is_plain = |part: &str| !part.contains(['/', '@', '\\']);
         (is_plain(primary) && host.is_none_or(is_plain) && is_plain(realm)).then_some(Self {
             primary,
@@ -43,8 +41,10 @@ pub struct Naming {
 
 #[derive(Clone, Debug)]
 enum Rule {
+    /// `DEFAULT`: a principal of the default realm becomes its first component.
     Default,
-    Rewrite { parts: usize, format: String, only: Option<Box<Regex>>, replace: Option<Box<Replacement>> },
+    /// `RULE:[parts:format](filter)s/old/new/g`, for the principals with `parts` components.
+    Rewrite { parts: usize, format: String, filter: Option<Box<Regex>>, replace: Option<Box<Replacement>> },
 }
 
 #[derive(Clone, Debug)]
@@ -62,9 +62,9 @@ impl Naming {
     pub fn new(text: &str) -> Result<Self, &str> {
         let (mut rules, mut rest) = (Vec::new(), text.trim());
         while !rest.is_empty() {
-            let (rule, behind) = Rule::parse(rest).ok_or(rest)?;
+            let (rule, after) = Rule::parse(rest).ok_or(rest)?;
             rules.push(rule);
-            rest = behind.trim_start();
+            rest = after.trim_start();
         }
         Ok(Self { rules, default_realm: None, removes_host: false, removes_realm: false })
     }
@@ -92,32 +92,32 @@ impl Rule {
         }
         let (head, mut rest) = text.strip_prefix("RULE:[")?.split_once(']')?;
         let (parts, format) = head.split_once(':')?;
-        let (parts, mut only, mut replace) = (parts.parse().ok()?, None, None);
-        fill(format, |index| (index <= parts).then_some(""))?;
+        let (parts, mut filter, mut replace) = (parts.parse().ok()?, None, None);
+        expand_format(format, |index| (index <= parts).then_some(""))?;
         if let Some(inside) = rest.strip_prefix('(') {
             let pattern;
             (pattern, rest) = inside.split_once(')')?;
-            only = Some(java_regex::compile_whole(pattern)?.into());
+            filter = Some(java_regex::compile_whole(pattern)?.into());
         }
         if let Some(inside) = rest.strip_prefix("s/") {
-            let (old, behind) = inside.split_once('/')?;
-            let (new, behind) = behind.split_once('/')?;
+            let (old, after) = inside.split_once('/')?;
+            let (new, after) = after.split_once('/')?;
             let old = java_regex::compile(old)?;
             java_regex::replacement(new, &old, None)?;
-            rest = behind.strip_prefix('g').unwrap_or(behind);
-            replace = Some(Replacement { old, new: new.to_owned(), is_everywhere: rest != behind }.into());
+            rest = after.strip_prefix('g').unwrap_or(after);
+            replace = Some(Replacement { old, new: new.to_owned(), is_everywhere: rest != after }.into());
         }
-        Some((Self::Rewrite { parts, format: format.to_owned(), only, replace }, rest))
+        Some((Self::Rewrite { parts, format: format.to_owned(), filter, replace }, rest))
     }
 
     fn apply(&self, principal: Principal<'_>, default_realm: Option<&str>) -> Option<String> {
-        let Self::Rewrite { parts, format, only, replace } = self else {
+        let Self::Rewrite { parts, format, filter, replace } = self else {
             return (default_realm == Some(principal.realm)).then(|| principal.primary.to_owned());
         };
         let values: Vec<_> = [principal.realm, principal.primary].into_iter().chain(principal.host).collect();
-        let name = fill(format, |index| values.get(index).copied())?;
+        let name = expand_format(format, |index| values.get(index).copied())?;
         if values.len() - 1 != *parts
-            || only.as_ref().is_some_and(|only| !only.is_match(&name).unwrap_or(false))
+            || filter.as_ref().is_some_and(|filter| !filter.is_match(&name).unwrap_or(false))
         {
             return None;
         }
@@ -129,8 +129,8 @@ impl Rule {
     }
 }
 
-/// `format` with each `$digit` replaced, and each letter after a backslash as it is.
-fn fill<'a>(format: &str, value: impl Fn(usize) -> Option<&'a str>) -> Option<String> {
+/// Replaces each `$digit` in `format` by its `value`. A backslash escapes the next character.
+fn expand_format<'a>(format: &str, value: impl Fn(usize) -> Option<&'a str>) -> Option<String> {
     let (mut filled, mut letters) = (String::new(), format.chars());
     while let Some(letter) = letters.next() {
         match letter {

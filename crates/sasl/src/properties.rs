@@ -23,7 +23,8 @@ pub fn java_property(name: &str) -> Option<String> {
     Some(constant.to_owned())
 }
 
-/// Java goes by the user id, not by `$USER`, which `sudo` and `su` may leave as it was.
+/// The name of this process's user id, as in Java. `$USER` may be wrong, because `sudo` and `su` can leave it
+/// unchanged.
 fn account_name() -> Option<String> {
     let user = fs::metadata("/proc/self").ok()?.uid().to_string();
     let accounts = fs::read_to_string("/etc/passwd").ok()?;

@@ -3,7 +3,7 @@
 /// The longest token. Active Directory's tickets, which list a user's groups, have up to 65,535 bytes (`MaxTokenSize`).
 pub const TOKEN_BYTES_MAX: usize = 64 << 10;
 
-/// The target service of a login. DIGEST-MD5 signs it, so a response for one port is invalid at another.
+/// The service that a login is for. DIGEST-MD5 signs it, so a response for one port is invalid at another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Audience {
     pub(crate) realm: &'static str,
@@ -39,12 +39,13 @@ pub struct Refusal(String);
 impl Refusal {
     /// Reasons may quote untrusted input, so they are truncated and kept to one line.
     pub(crate) fn new(reason: impl AsRef<str>) -> Self {
-        let letters = reason.as_ref().chars().take(400);
+        const CHARS_MAX: usize = 400;
+        let letters = reason.as_ref().chars().take(CHARS_MAX);
         Self(letters.map(|letter| if letter.is_control() { ' ' } else { letter }).collect())
     }
 
-    /// A token came after the last one, or after a refusal.
-    pub(crate) fn over() -> Self {
+    /// The refusal of a token that arrives after the login has succeeded or failed.
+    pub(crate) fn finished() -> Self {
         Self::new("the login is over")
     }
 }
