@@ -1,6 +1,6 @@
 //! Work on several servers at once, with a thread for each.
 
-/// Does `work` for all items at once. The results are in their order.
+/// Runs `work` for all items in parallel, and returns the results in the order of the items.
 pub fn in_parallel<Item: Send, Outcome: Send>(
     items: impl IntoIterator<Item = Item>,
     work: impl Fn(Item) -> Outcome + Sync,

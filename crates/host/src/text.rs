@@ -5,13 +5,11 @@ use zkfast_wire::Acl;
 
 /// Text from a file or another host, on one line and without effect on a terminal.
 pub fn printable(text: &str) -> String {
-    zkfast_config::error::legible(text)
-        .chars()
-        .map(|char| if char.is_control() { ' ' } else { char })
-        .collect()
+    zkfast_config::error::legible(text).replace(char::is_control, " ")
 }
 
-/// Users' text on one line, and without effect on a terminal.
+/// Escapes control characters, backslashes and double quotes with a backslash, so that the text is one line
+/// without effect on a terminal.
 pub fn escaped(text: &str) -> Cow<'_, str> {
     let is_special = |letter: char| letter.is_control() || ['\\', '"'].contains(&letter);
     if !text.contains(is_special) {
@@ -22,7 +20,7 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
         .collect()
 }
 
-/// As the shell's `setAcl` takes it.
+/// An ACL in the syntax of the shell's `setAcl`.
 pub fn acl_text(acl: &[Acl<'_>]) -> String {
     let entry = |acl: &Acl<'_>| {
         format!("{}:{}:{}", escaped(&acl.id.scheme), escaped(&acl.id.id), acl.perms.letters())

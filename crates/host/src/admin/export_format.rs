@@ -26,6 +26,7 @@ impl<'a> ExportLine<'a> {
         Self::Header { format: FORMAT, version: VERSION, root }
     }
 
+    /// The line of a znode. Data that is not UTF-8 is encoded in Base64.
     pub fn node(path: &'a str, data: Option<&'a [u8]>, acl: &'a [Acl<'_>]) -> Self {
         let acl = acl_json(acl);
         match data.map(str::from_utf8).transpose() {

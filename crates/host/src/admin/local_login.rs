@@ -1,4 +1,5 @@
-//! `zkfast.login` in `dataDir`: the AdminServer's address, and a password that makes an administrator there.
+//! The file `zkfast.login` in `dataDir`. It has the AdminServer's address, and a password that grants an
+//! administrator's rights there.
 //!
 //! The server writes a new password at each start. Only its own user can read the file, and that user can
 //! read the data anyway. The lines are HTTP headers, so `curl -H @FILE` logs in. Bitcoin Core's `.cookie` is
@@ -36,9 +37,6 @@ pub struct LocalLogin {
 
 impl LocalLogin {
     /// Replaces the file in `data_dir`.
-    ///
-    /// # Errors
-    /// The directory is not writable, or its disk is full.
     pub fn write(&self, data_dir: &Path) -> io::Result<()> {
         // An existing file may have another mode or owner, or be a link.
         Self::remove(data_dir);
@@ -52,7 +50,7 @@ impl LocalLogin {
         file.write_all(text.as_bytes())
     }
 
-    /// Removes the file of an earlier start. One that stays grants nothing.
+    /// Removes the file of an earlier start. A failure is harmless, because the old password is invalid.
     pub fn remove(data_dir: &Path) {
         let _ = fs::remove_file(data_dir.join(NAME));
     }
@@ -68,7 +66,6 @@ impl LocalLogin {
         Some(Self { address: address.parse().ok()?, is_secure: scheme == "https", password: password.into() })
     }
 
-    /// The value of the header `Authorization`.
     pub fn authorization(&self) -> String {
         format!("{SCHEME} {}", self.password)
     }
@@ -100,7 +97,7 @@ impl LocalLogin {
     }
 }
 
-/// The identities of the login's holder. The audit log shows the second.
+/// The identities of a caller who has this password. The audit log shows the second one.
 pub fn identities() -> Vec<Id<'static>> {
     vec![Id::new("super", ""), Id::new(SCHEME, NAME)]
 }

@@ -1,7 +1,7 @@
 //! Paths and headers that the AdminServer and its clients share.
 
+/// The paths from which `zkfast backup` downloads a snapshot and the transaction log.
 pub const SNAPSHOT_PATH: &str = "/backup/snapshot";
-
 pub const LOG_PATH: &str = "/backup/log";
 
 /// The zxid of the snapshot, or the last committed one; in hex.
@@ -10,7 +10,7 @@ pub const ZXID_HEADER: &str = "zkfast-zxid";
 /// The time at which that zxid was current, in milliseconds since 1970.
 pub const TIME_HEADER: &str = "zkfast-time";
 
-/// Where the last record of the answer lies in its file: the `offset` of the next request.
+/// The file offset of the response's last record. The client sends it as the `offset` of its next request.
 pub const OFFSET_HEADER: &str = "zkfast-offset";
 
 /// Why a snapshot has ended early.
@@ -19,8 +19,6 @@ pub const ERROR_TRAILER: &str = "zkfast-error";
 /// The command that makes a leader hand over.
 pub const HANDOVER: &str = "handover";
 
-/// The command that lists sessions.
 pub const SESSIONS: &str = "sessions";
 
-/// The command that ends a session.
 pub const CLOSE_SESSION: &str = "close_session";

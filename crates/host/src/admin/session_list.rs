@@ -1,5 +1,5 @@
-//! The rows of a listing of sessions or of addresses, their filter and their order. The AdminServer ranks its
-//! own rows, and `zkfast sessions list` merges those of all members. Pure.
+//! Filters, sorts and limits the listings of sessions and of client addresses. The AdminServer ranks its own
+//! rows, and `zkfast sessions list` merges those of all members. This file does no I/O.
 
 use clap::ValueEnum;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
@@ -16,7 +16,6 @@ pub const LIMIT_DEFAULT: usize = 100;
 /// The most rows of a listing: about 2 MB of JSON.
 pub const LIMIT_MAX: usize = 10_000;
 
-/// One session.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ListedSession {
     #[serde(rename = "session", serialize_with = "write_session", deserialize_with = "read_session")]
@@ -28,7 +27,6 @@ pub struct ListedSession {
     pub timeout_ms: u64,
 }
 
-/// The connection of a session.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ListedConnection {
     /// The id of the server.
@@ -63,9 +61,6 @@ fn write_connection<S: Serializer>(connection: &Option<ListedConnection>, out: S
 }
 
 /// Reads a session id: hexadecimal as in logs and `cons`, or decimal as in the AdminServer's `connections`.
-///
-/// # Errors
-/// The expected form, if `text` is neither or is 0.
 pub fn parse_session(text: &str) -> Result<SessionId, &'static str> {
     let id = match text.strip_prefix("0x") {
         Some(digits) => u64::from_str_radix(digits, 16).ok().map(u64::cast_signed),
@@ -93,7 +88,8 @@ impl ClientFilter {
         Self { session: parse_session(&text).ok(), host_and_port, text }
     }
 
-    /// `identities` are as a row shows them, so that nobody can search the hashes of passwords.
+    /// Whether the filter selects this client. `identities` must be masked as in a listing, so that nobody
+    /// can search the hashes of passwords.
     pub fn selects(&self, session: SessionId, address: Option<SocketAddr>, identities: &[String]) -> bool {
         let has_text = |text: &String| text.to_lowercase().contains(&self.text);
         match self.host_and_port {
@@ -155,8 +151,7 @@ impl SessionOrder {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    /// # Errors
-    /// The columns to choose from, if a listing of addresses, or else one of sessions, lacks this column.
+    /// Fails with the possible columns if the listing, of addresses or else of sessions, lacks this column.
     pub fn check(self, is_by_address: bool) -> Result<Self, &'static str> {
         match (self, is_by_address) {
             (Self::Opened, false) => Err("only addresses can be sorted by opened"),
@@ -167,8 +162,8 @@ impl SessionOrder {
         }
     }
 
-    /// A total order in which an unknown value comes last. So the first rows of the ensemble are among the first rows of the members
-    /// that have their connections.
+    /// A total order in which an unknown value comes last. A row that is among the ensemble's first is
+    /// therefore among the first of the member that has its connection.
     fn compare(self, one: &ListedSession, other: &ListedSession) -> Ordering {
         let by_column = match (self, &one.connection, &other.connection) {
             (Self::Session | Self::Opened, ..) => Ordering::Equal,
@@ -185,17 +180,17 @@ impl SessionOrder {
     }
 }
 
-/// Keeps the first `limit` of any number of rows, in the memory of twice as many.
+/// Keeps the first `limit` of any number of rows. It holds at most twice as many in memory.
 pub struct SessionRanking {
     order: SessionOrder,
     limit: usize,
     rows: Vec<ListedSession>,
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 impl SessionRanking {
     pub fn new(order: SessionOrder, limit: usize) -> Self {
-        Self { order, limit, rows: Vec::new(), is_cut: false }
+        Self { order, limit, rows: Vec::new(), is_truncated: false }
     }
 
     /// A session may be added more than once. Its row with a connection is kept.
@@ -209,14 +204,14 @@ impl SessionRanking {
     /// The rows in order, and whether further rows were left out.
     pub fn finish(mut self) -> (Vec<ListedSession>, bool) {
         self.trim();
-        (self.rows, self.is_cut)
+        (self.rows, self.is_truncated)
     }
 
     fn trim(&mut self) {
         self.rows.sort_unstable_by_key(|row| (row.id, row.connection.is_none()));
         self.rows.dedup_by_key(|row| row.id);
         self.rows.sort_unstable_by(|one, other| self.order.compare(one, other));
-        self.is_cut |= self.rows.len() > self.limit;
+        self.is_truncated |= self.rows.len() > self.limit;
         self.rows.truncate(self.limit);
     }
 }
@@ -233,7 +228,6 @@ pub struct AddressLoad {
     pub ephemerals: u64,
 }
 
-/// One address.
 #[derive(Serialize, Deserialize)]
 pub struct ListedAddress {
     pub address: IpAddr,
@@ -282,9 +276,9 @@ impl AddressRanking {
             };
             (Reverse(column.map(|value| (value, load.bytes_per_second))), *address)
         });
-        let is_cut = rows.len() > limit;
+        let is_truncated = rows.len() > limit;
         rows.truncate(limit);
-        (rows, is_cut)
+        (rows, is_truncated)
     }
 }
 
@@ -325,19 +319,19 @@ mod tests {
     /// Danger: a session is shown twice, or as disconnected, or the busiest is missing, because each member sends only its first rows.
     #[test]
     fn merged_rankings_of_members_equal_the_ranking_of_the_ensemble() {
-        let mut dice = fastrand::Rng::with_seed(7);
+        let mut random = fastrand::Rng::with_seed(7);
         let mut row = |id: i64| ListedSession {
             id: SessionId(id << 56 | 1),
             timeout_ms: 4000,
-            ephemerals: dice.u64(..5),
-            connection: (dice.u8(..4) > 0).then(|| ListedConnection {
+            ephemerals: random.u64(..5),
+            connection: (random.u8(..4) > 0).then(|| ListedConnection {
                 // Server 3 has few connections.
-                server: dice.i64(0..21) / 10 + 1,
-                address: ([10, 0, 0, dice.u8(..20)], 1).into(),
-                identities: (0..dice.u8(..3)).map(|_| format!("sasl:{}", dice.u8(..9))).collect(),
-                requests_per_second: dice.u64(..5),
-                bytes_per_second: dice.u64(..5),
-                watches: dice.u64(..5),
+                server: random.i64(0..21) / 10 + 1,
+                address: ([10, 0, 0, random.u8(..20)], 1).into(),
+                identities: (0..random.u8(..3)).map(|_| format!("sasl:{}", random.u8(..9))).collect(),
+                requests_per_second: random.u64(..5),
+                bytes_per_second: random.u64(..5),
+                watches: random.u64(..5),
             }),
         };
         let all: Vec<ListedSession> = (0..200).map(&mut row).collect();
@@ -369,10 +363,10 @@ mod tests {
             let row = through_json(ListedAddress { address: [10, 0, 0, host].into(), load });
             ranking.add(row.address, row.load);
         }
-        let (rows, is_cut) = ranking.finish(SessionOrder::Opened, 3);
+        let (rows, is_truncated) = ranking.finish(SessionOrder::Opened, 3);
         let rows =
             Vec::from_iter(rows.iter().map(|row| format!("{} {}", row.address, row.load.opened_per_second)));
-        assert_eq!((rows.join(", ").as_str(), is_cut), ("10.0.0.2 4, 10.0.0.1 3, 10.0.0.4 0", true));
+        assert_eq!((rows.join(", ").as_str(), is_truncated), ("10.0.0.2 4, 10.0.0.1 3, 10.0.0.4 0", true));
     }
 
     #[test]

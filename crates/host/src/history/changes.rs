@@ -1,14 +1,17 @@
-//! Groups transactions into the lines of `zkfast history`, and lines into the groups that one command undoes. Pure.
+//! Groups transactions into the lines that `zkfast history` prints, and lines into the groups that one
+//! `zkfast undo` command reverses. This file does no I/O.
 //!
-//! A *run* is what one session does in the same way to the children of one parent, without a long pause. A long run is one line.
-//! The delete of a parent takes over the run that deleted its children, so a recursive delete is one line in any order.
-//! It leaves out the deletes that precede another kind of write by that session, such as those of a queue's
-//! consumer, and the deletes that precede a pause.
+//! - A **kind** is the action of a transaction, such as `create` or `delete`.
+//! - A **run** is a session's changes of one kind to the children of one parent, without a long pause. A long
+//!   run is printed as one line.
+//! - A **group** has all runs of one session and kind between two zxids, so those values select it exactly. A
+//!   second change of a znode begins a new group, because the first change may have been right.
+//! - A **step** is a session that opens, runs one command and closes. The steps of one user on one host form
+//!   a **script**, which is a group too.
 //!
-//! A *group* has all runs of one session and kind between two zxids, so these name it exactly. A session that opens, runs one
-//! command and closes is a *step* of a script. The steps of one user on one host form a group too.
-//!
-//! A second change of a znode begins a new group, because the first change may have been right.
+//! The delete of a parent absorbs the run that deleted its children, so a recursive delete is one line in any
+//! order. It does not absorb the deletes that precede a pause, or another kind of write by that session, such
+//! as those of a queue's consumer.
 
 use super::{
     logged_change::{LoggedChange, created_mode},
@@ -39,22 +42,22 @@ const REMEMBERED_MAX: usize = 1024;
 
 pub const DELETE: &str = "delete";
 
-/// The key of the runs of deletes that no delete of the parent takes over.
+/// The kind under which a session's deletes are kept once no delete of their parent may absorb them.
 const EARLIER_DELETES: &str = "earlier";
 
-/// One line.
+/// One line of `zkfast history`: one or more changes at or below `path`.
 #[derive(Clone, Debug)]
 pub struct GroupedChange {
     pub action: &'static str,
-    /// That of its transactions; `None` if they differ.
+    /// The kind of its transactions; `None` if they differ.
     pub(super) kind: Option<&'static str>,
     /// The first of its `sessions`.
     pub session: SessionId,
     pub sessions: BTreeSet<SessionId>,
     pub path: String,
-    /// It stands for changes to several descendants of `path`, and for none to `path` itself.
+    /// The line covers several descendants of `path`, but not `path` itself.
     pub is_children: bool,
-    /// The paths of its first wanted znodes.
+    /// The paths of its first znodes within the listed subtree.
     pub samples: BTreeSet<String>,
     pub count: u64,
     /// The zxid and the time of its first and its last transaction.
@@ -64,7 +67,7 @@ pub struct GroupedChange {
     pub(super) is_ephemeral: bool,
     /// The position of its first change, which also orders the parts of a multi.
     order: u64,
-    /// It stands for changes to `path` and to descendants.
+    /// The line covers both `path` and descendants of it.
     pub has_descendants: bool,
 }
 
@@ -75,11 +78,11 @@ impl GroupedChange {
 
     /// Whether this is a recursive delete of the subtree of `earlier`, which may be a consumer's finished
     /// job.
-    fn deletes_all_around(&self, earlier: &Self) -> bool {
+    fn deletes_subtree_of(&self, earlier: &Self) -> bool {
         self.is_recursive_delete() && relative(&self.path, &earlier.path).is_some()
     }
 
-    /// Negative if the two overlap.
+    /// The time between the two lines; negative if they overlap.
     fn pause_ms(&self, other: &Self) -> i64 {
         self.first.1.max(other.first.1).saturating_sub(self.last.1.min(other.last.1))
     }
@@ -106,8 +109,9 @@ impl GroupedChange {
 
 /// A run or a group.
 pub struct ChangeGroup {
+    /// All its changes as one line.
     pub sum: GroupedChange,
-    /// The wanted changes, up to one more than `LISTED_MAX`.
+    /// Its changes within the listed subtree, up to one more than `LISTED_MAX`.
     pub lines: Vec<GroupedChange>,
 }
 
@@ -134,7 +138,8 @@ impl ChangeGroup {
 struct OpenRuns {
     runs: BTreeMap<String, ChangeGroup>,
     last_ms: i64,
-    /// The wanted znodes that have changed, and whether each is remembered until the group ends.
+    /// The listed subtree's znodes that have changed, to detect a second change. The flag marks those that
+    /// are remembered until the group ends.
     changed: BTreeMap<String, bool>,
 }
 
@@ -183,7 +188,7 @@ pub struct ChangeList {
     open: BTreeMap<(SessionId, &'static str), OpenRuns>,
     /// When each session was opened that may still be a step.
     opened_ms: HashMap<SessionId, i64>,
-    /// By author and kind.
+    /// The scripts that have not ended, by author and kind.
     scripts: BTreeMap<(Option<String>, Option<&'static str>), ChangeGroup>,
     writers: BTreeSet<SessionId>,
     /// The existing ephemerals whose creation the logs show.
@@ -212,7 +217,7 @@ impl ChangeList {
         meets_options(&self.by, self.only.as_deref(), (sum.session, sum.kind.unwrap_or_default()))
     }
 
-    /// Of a transaction that is not `is_wanted`, only the start or the end of a session counts.
+    /// Adds the next transaction. Unless it `is_wanted`, only the start or the end of a session counts.
     pub fn add(&mut self, header: &TxnHeader, txn: &Txn<'_>, is_wanted: bool) {
         if header.time_ms >= self.next_expiry_ms {
             self.next_expiry_ms = header.time_ms.saturating_add(STEP_PAUSE_MS_MAX);
@@ -319,6 +324,7 @@ impl ChangeList {
         if self.open.contains_key(&(session, EARLIER_DELETES)) {
             self.end_deletes(session);
         }
+        // The range covers all kinds.
         let own = self.open.extract_if((session, "")..(session, "~"), |_, _| true);
         let groups = Vec::from_iter(own.filter_map(|(_, open)| open.into_group()));
         let opened_ms = self.opened_ms.remove(&session).filter(|_| groups.len() == 1);
@@ -338,7 +344,7 @@ impl ChangeList {
                 Some(script)
                     if script.sum.pause_ms(sum) <= STEP_PAUSE_MS_MAX
                         && script.sum.samples.is_disjoint(&sum.samples)
-                        && !sum.deletes_all_around(&script.sum) =>
+                        && !sum.deletes_subtree_of(&script.sum) =>
                 {
                     group = script.joined(group)
                 }
@@ -396,12 +402,13 @@ impl ChangeList {
 
     /// Ends the runs and the scripts that have had no change after `time_ms`.
     pub fn end_runs(&mut self, time_ms: i64) {
-        // A busy session never pauses. Its group is one line anyway, so its runs need not pile up.
+        // A busy session never pauses, so its runs would pile up. They are merged, because its group is one
+        // line anyway.
         for (_, open) in
             self.open.iter_mut().filter(|(key, open)| key.1 != DELETE && open.runs.len() > LISTED_MAX)
         {
-            let piled = OpenRuns { runs: mem::take(&mut open.runs), ..OpenRuns::default() };
-            piled.into_group().into_iter().for_each(|group| open.add(String::new(), group));
+            let runs = OpenRuns { runs: mem::take(&mut open.runs), ..OpenRuns::default() };
+            runs.into_group().into_iter().for_each(|group| open.add(String::new(), group));
         }
         let deletes = self.open.iter().filter(|((_, kind), open)| *kind == DELETE && open.last_ms <= time_ms);
         for session in Vec::from_iter(deletes.map(|((session, _), _)| *session)) {
@@ -435,7 +442,8 @@ impl ChangeList {
         line.sessions.len() > 1 && !self.authors.contains_key(&line.session)
     }
 
-    /// The conditions that select a line. A server numbers its sessions in order, so a script needs few ranges.
+    /// The conditions with which `zkfast undo` selects the changes of `line`. A server numbers its sessions
+    /// in order, so a script needs few ranges.
     pub fn accident<'a>(&self, line: &'a GroupedChange) -> Accident<'a> {
         let mut sessions = Vec::<RangeInclusive<SessionId>>::new();
         for &session in &line.sessions {

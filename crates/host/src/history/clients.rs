@@ -1,4 +1,4 @@
-//! The users and addresses behind session ids, from the servers' session logs.
+//! Finds the user and the address of a session id in the servers' session logs (`zkfast_sessions.log`).
 
 use super::span::LogSpan;
 use crate::text::escaped;
@@ -12,6 +12,7 @@ use zkfast_storage::{
 };
 use zkfast_wire::{SessionId, Zxid};
 
+/// The clients of each session, by the zxid at which they were logged.
 pub struct KnownClients(BTreeMap<(SessionId, Zxid), SessionClient>);
 
 /// The id of the server that created the session (row S1).
@@ -21,9 +22,6 @@ pub fn server_of(session: SessionId) -> u8 {
 
 impl KnownClients {
     /// Reads the session log beside `dirs`, and the `files` of other servers.
-    ///
-    /// # Errors
-    /// A message that names the file of `files` that cannot be read.
     pub fn read(dirs: Option<&DataDirs>, files: &[PathBuf]) -> Result<Self, String> {
         let mut clients = Vec::new();
         for file in files {

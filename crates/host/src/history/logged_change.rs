@@ -1,4 +1,4 @@
-//! The changes to single znodes that a transaction consists of.
+//! Splits a logged transaction into its changes of single znodes.
 
 use zkfast_client::CreateMode;
 use zkfast_wire::{Txn, TxnHeader, txn::CreateTxnMode};
@@ -10,6 +10,7 @@ pub struct LoggedChange<'a> {
     pub kind: &'static str,
     pub action: &'static str,
     pub path: &'a str,
+    /// The transaction, or the operation of a multi, that made the change.
     pub part: &'a Txn<'a>,
 }
 
@@ -58,7 +59,7 @@ pub fn has_failed(parts: &[Txn<'_>]) -> bool {
     parts.iter().any(|part| matches!(part, Txn::Error(_)))
 }
 
-/// `None` for an ephemeral node.
+/// The mode with which a client would create the same znode; `None` for an ephemeral one.
 pub fn created_mode(mode: CreateTxnMode) -> Option<CreateMode> {
     match mode {
         CreateTxnMode::Create { ephemeral } | CreateTxnMode::Create2 { ephemeral } => {

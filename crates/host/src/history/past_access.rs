@@ -1,4 +1,5 @@
-//! Decides which past states of a znode a visitor of the console may see. Pure.
+//! Decides which past states of a znode a visitor of the web console may see. The console shows a znode's
+//! history in pages. This file does no I/O.
 //!
 //! The visitor must be allowed to read under all of these ACLs:
 //!
@@ -18,13 +19,13 @@ use zkfast_wire::{Acl, Perms, Stat, Txn, Zxid};
 pub struct HistoryVisitor<'a> {
     /// Whether an ACL lets the visitor read.
     pub may_read: &'a dyn Fn(&[Acl<'_>]) -> bool,
-    /// Whether today's ACL of the path does.
+    /// Whether today's ACL of the path lets the visitor read.
     pub may_read_today: bool,
     /// The znode's stat, if it exists. It must not be older than the search's last committed transaction.
     pub today: Option<Stat>,
 }
 
-/// The least of several is the access under all of them.
+/// The variants are ordered, so `min` gives the access under several ACLs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Access {
     Denied,
@@ -45,12 +46,13 @@ impl Access {
 }
 
 impl HistoryVisitor<'_> {
-    /// The access to all states from `since` on, if it needs no replay. `since` is `None` for logs that may
-    /// not lead to today's tree.
+    /// The access to all states from `since` on, if it is known without replaying the ACL's changes. `since`
+    /// is `None` for logs that may not lead to today's tree.
     pub(super) fn access_to_all(&self, since: Option<Zxid>) -> Option<Access> {
         if !self.may_read_today {
             return Some(Access::Denied);
         }
+        // A visitor who may read even without a permission bypasses all ACLs.
         let ignores_acls = (self.may_read)(&[Acl { perms: Perms(0), ..Acl::OPEN }]);
         let has_first_acl = since.is_some_and(|since| self.aversion_if_older(since) == Some(0));
         (ignores_acls || has_first_acl).then_some(Access::Allowed)
@@ -76,23 +78,23 @@ struct OpenState {
     zxid: Zxid,
     access: Access,
     /// The znode still holds this state's value.
-    is_held: bool,
+    is_current: bool,
 }
 
 /// Follows a znode's ACL through its changes, oldest first, for a visitor who may read it today.
 pub(super) struct AclReplay<'a> {
     visitor: &'a HistoryVisitor<'a>,
-    /// The states of the page. Only these take memory.
+    /// The zxids of the page. Only their states are tracked.
     wanted: RangeInclusive<Zxid>,
     /// The version of the ACL in force and the access under it, if they are known.
     acl: Option<(i32, Access)>,
     open: Vec<OpenState>,
-    settled: BTreeMap<Zxid, Access>,
+    closed: BTreeMap<Zxid, Access>,
 }
 
 impl<'a> AclReplay<'a> {
     pub(super) fn new(visitor: &'a HistoryVisitor<'a>, wanted: RangeInclusive<Zxid>) -> Self {
-        Self { visitor, wanted, acl: None, open: Vec::new(), settled: BTreeMap::new() }
+        Self { visitor, wanted, acl: None, open: Vec::new(), closed: BTreeMap::new() }
     }
 
     /// Begins with the znode of a snapshot, as the first wanted state.
@@ -111,7 +113,7 @@ impl<'a> AclReplay<'a> {
                 self.track(zxid, true);
             }
             Txn::SetData(_) | Txn::Reconfig(_) => {
-                self.open.iter_mut().for_each(|state| state.is_held = false);
+                self.open.iter_mut().for_each(|state| state.is_current = false);
                 self.track(zxid, true);
             }
             Txn::SetAcl { acl, version, .. } => {
@@ -119,7 +121,7 @@ impl<'a> AclReplay<'a> {
                 // A snapshot of Apache can have a later ACL than its zxid.
                 let follows = self.acl.is_some_and(|(old, _)| old.wrapping_add(1) == *version);
                 for state in &mut self.open {
-                    state.access = state.access.min(if state.is_held { access } else { Access::Allowed });
+                    state.access = state.access.min(if state.is_current { access } else { Access::Allowed });
                     state.access = state.access.min(if follows { Access::Allowed } else { Access::Unknown });
                 }
                 self.acl = Some((*version, access));
@@ -130,7 +132,7 @@ impl<'a> AclReplay<'a> {
                 self.track(zxid, false);
                 let last = self.access_now();
                 self.open.iter_mut().for_each(|state| state.access = state.access.min(last));
-                self.settle();
+                self.close_states();
             }
         }
     }
@@ -147,42 +149,43 @@ impl<'a> AclReplay<'a> {
                 self.open[index].access = self.open[index].access.min(Access::Unknown);
             }
         }
-        self.settle();
+        self.close_states();
     }
 
-    /// The access to each wanted state that the replay has seen. The parts of a multi share the least.
+    /// The access to each of the page's states that the replay has seen. All parts of a multi get the lowest
+    /// access among them.
     pub(super) fn finish(mut self) -> BTreeMap<Zxid, Access> {
         self.interrupt();
-        self.settled
+        self.closed
     }
 
     /// Whether today's stat proves that the replay has seen each past ACL that counts for `state`.
     fn has_all_acls(&self, state: &OpenState) -> bool {
         self.visitor
             .aversion_if_older(state.zxid)
-            .is_some_and(|today| !state.is_held || self.acl.is_some_and(|(aversion, _)| aversion == today))
+            .is_some_and(|today| !state.is_current || self.acl.is_some_and(|(aversion, _)| aversion == today))
     }
 
     fn access_now(&self) -> Access {
         self.acl.map_or(Access::Unknown, |(_, access)| access)
     }
 
-    fn track(&mut self, zxid: Zxid, is_held: bool) {
+    fn track(&mut self, zxid: Zxid, is_current: bool) {
         let access = self.access_now();
         match self.open.last_mut() {
             Some(last) if last.zxid == zxid => {
                 last.access = last.access.min(access);
-                last.is_held |= is_held;
+                last.is_current |= is_current;
             }
-            _ if self.wanted.contains(&zxid) => self.open.push(OpenState { zxid, access, is_held }),
+            _ if self.wanted.contains(&zxid) => self.open.push(OpenState { zxid, access, is_current }),
             _ => {}
         }
     }
 
-    fn settle(&mut self) {
+    fn close_states(&mut self) {
         self.acl = None;
         for state in self.open.drain(..) {
-            let access = self.settled.entry(state.zxid).or_insert(state.access);
+            let access = self.closed.entry(state.zxid).or_insert(state.access);
             *access = state.access.min(*access);
         }
     }

@@ -1,8 +1,10 @@
-//! Finds the groups of `zkfast history` that only repeat what a session does all the time. Pure.
+//! Finds the **routine** groups of changes, which only repeat what a session does all the time. `zkfast
+//! history` **folds** them on a terminal, so it does not list them one by one. `changes.rs` defines lines and
+//! groups. This file does no I/O.
 //!
-//! A hidden accident costs more than a long list, so every doubt leaves a group in the list. Lines are alike
-//! only within one session, because an operator may share the application's user and host. A group is folded
-//! as a whole or not at all, because its command reverses all its lines.
+//! Hiding an operator's mistake costs more than a long list, so a group stays listed in any doubt. Lines are
+//! alike only within one session, because an operator may share the application's user and host. A group is
+//! folded as a whole or not at all, because its undo command reverses all its lines.
 
 use super::changes::{ChangeGroup, GroupedChange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +43,7 @@ impl<'a> LinePattern<'a> {
     }
 }
 
-/// Each pattern with its number of lines, so that 10 deletes do not pass for the usual single one.
+/// The group's patterns, each with its number of lines, so that 10 deletes are not like the usual single one.
 fn patterns_of(group: &ChangeGroup) -> Vec<(LinePattern<'_>, usize)> {
     let mut counts = BTreeMap::<LinePattern<'_>, usize>::new();
     for line in &group.lines {
@@ -62,14 +64,14 @@ pub fn foldable(groups: &[ChangeGroup]) -> Vec<bool> {
             *entry = (entry.0 + 1, index);
         }
     }
-    let is_grave = |line: &GroupedChange| line.action == "setAcl" || line.is_recursive_delete();
+    let is_high_risk = |line: &GroupedChange| line.action == "setAcl" || line.is_recursive_delete();
     let mut folds = Vec::new();
     for (index, (group, own)) in groups.iter().zip(&patterns).enumerate() {
         let is_repeated = own.iter().all(|pattern| {
             let (count, newest) = seen[pattern];
             count >= ROUTINE_GROUPS_MIN && newest > index
         });
-        folds.push(is_repeated && !group.lines.iter().any(is_grave));
+        folds.push(is_repeated && !group.lines.iter().any(is_high_risk));
     }
     folds
 }

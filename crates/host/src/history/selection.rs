@@ -1,5 +1,5 @@
-//! The conditions with which an operator selects the changes of an accident: a subtree, a kind, and ranges of
-//! ids.
+//! The conditions with which an operator selects changes for `zkfast history` and `zkfast undo`: a subtree, a
+//! kind of transaction, and ranges of zxids and sessions.
 
 use super::logged_change::LoggedChange;
 use std::{fmt::Display, ops::RangeInclusive};
@@ -9,7 +9,7 @@ use zkfast_wire::{SessionId, Zxid};
 /// The kinds of transaction that can be undone.
 pub const KINDS: [&str; 5] = ["create", "delete", "set", "setAcl", "multi"];
 
-/// What `--by` and `--only` mean: whether a transaction of `session` and `kind` meets them. An option that is
+/// Whether a transaction of `session` and `kind` matches the options `--by` and `--only`. An option that is
 /// not given excludes nothing.
 pub(super) fn meets_options(
     by: &[RangeInclusive<SessionId>],
@@ -20,7 +20,7 @@ pub(super) fn meets_options(
         && only.is_none_or(|only| only == kind)
 }
 
-/// The changes that meet all of these conditions.
+/// The mistake that an operator wants to undo: the changes that meet all of these conditions.
 #[derive(Clone)]
 pub struct Accident<'a> {
     pub root: &'a str,
@@ -51,6 +51,7 @@ impl Accident<'_> {
     }
 }
 
+/// Parses `0x1a` or `0x1a..0x2f`.
 pub fn zxid_range(text: &str) -> Result<RangeInclusive<Zxid>, String> {
     range(text, |number| (number >= 0).then_some(Zxid(number)))
 }

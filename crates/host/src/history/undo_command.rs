@@ -10,12 +10,11 @@ use zkfast_client::{Client, ClientError};
 use zkfast_storage::DataDirs;
 use zkfast_wire::{SessionId, Zxid};
 
-/// A zxid that lies at or after all earlier writes of the client's session, and before all later ones.
-///
-/// # Errors
-/// The server did not reply, or `path` is invalid.
+/// A zxid that separates the earlier writes of the client's session from its later ones. It is at least the
+/// zxid of each earlier write.
 pub fn settled_zxid(client: &mut Client, path: &str) -> Result<Zxid, ClientError> {
-    // A follower may lag. Only the reply to a read is sure to have the server's zxid, even a refusal.
+    // The sync is needed because a follower may lag. Only the reply to a read is sure to have the server's
+    // zxid, and an error reply has it too.
     let unless_refused = |error| if let ClientError::Refused(_) = error { Ok(()) } else { Err(error) };
     client.sync(path).or_else(unless_refused)?;
     client.exists(path, false).map(drop).or_else(unless_refused)?;
@@ -26,11 +25,11 @@ pub fn settled_zxid(client: &mut Client, path: &str) -> Result<Zxid, ClientError
 pub struct BulkDeletion {
     /// The path on the server.
     pub root: String,
-    /// Each is named: a range would include the sessions that other clients opened in between.
+    /// The deleting sessions. The command lists each, because a range would include other clients' sessions.
     pub sessions: Vec<SessionId>,
     /// The [`settled_zxid`] before the first delete.
     pub before: Zxid,
-    /// The same after the last delete, if it is known.
+    /// The [`settled_zxid`] after the last delete, if it is known.
     pub after: Option<Zxid>,
 }
 
@@ -40,7 +39,7 @@ impl BulkDeletion {
         self.after.filter(|after| *after > self.before)
     }
 
-    /// The undo command, for the `zoo.cfg` that it finds.
+    /// The undo command without a source. `zkfast undo` then finds the `zoo.cfg` itself.
     pub fn command(&self) -> String {
         format!("zkfast undo {} {}", shell_word(&self.root), self.selection())
     }
@@ -55,7 +54,8 @@ impl BulkDeletion {
     fn selection(&self) -> String {
         let first = Zxid(self.before.0 + 1);
         let range = match self.last() {
-            // The start of an epoch is no transaction, and `--zxid` requires its last one in the source.
+            // The start of an epoch is not a transaction, and `--zxid` requires that its last zxid is in the
+            // logs.
             Some(last) if last.counter() == 0 => format!("--since {first} --until {last}"),
             Some(last) => format!("--zxid {}", range_text(&(first..=last))),
             None => format!("--since {first}"),
@@ -65,13 +65,14 @@ impl BulkDeletion {
     }
 }
 
-/// Writes the undo commands.
+/// Builds the undo commands for one `source` of logs and snapshots.
 pub struct Undo {
     pub source: PathBuf,
     pub log_dir: Option<PathBuf>,
     pub server: Option<String>,
     pub session_logs: Vec<PathBuf>,
-    /// The states that each part of the source has.
+    /// The zxids whose state each part of the source can restore. A member begins a new part when it receives
+    /// a leader's snapshot.
     pub states: Vec<std::ops::Range<Zxid>>,
 }
 
@@ -89,11 +90,8 @@ impl Undo {
 
     /// The command that lists the changes to the subtree at `path`.
     pub(super) fn history_command(&self, path: &str) -> String {
-        self.with_options(vec![format!(
-            "zkfast history {} {}",
-            shell_word(path),
-            absolute_word(&self.source)
-        )])
+        let command = format!("zkfast history {} {}", shell_word(path), absolute_word(&self.source));
+        self.with_options(vec![command])
     }
 
     /// The index of the part that has the state before `line`.
@@ -101,6 +99,7 @@ impl Undo {
         self.states.iter().rposition(|states| states.contains(&Zxid(line.first.0.0 - 1)))
     }
 
+    /// The command that reverses `line`; `None` if it cannot be undone.
     pub fn command(&self, line: &GroupedChange, accident: &Accident<'_>) -> Option<String> {
         if line.kind.is_some_and(|kind| !KINDS.contains(&kind))
             || line.is_ephemeral

@@ -1,7 +1,8 @@
 //! The history of one znode for the console: a page of its changes, newest first.
 //!
 //! It runs inside a server, so it prints nothing, maps no file and is bounded in time and memory. A log can
-//! only be read forwards, so the search reads stretches of it, the newest stretch first.
+//! only be read forwards. So the search reads it in **stretches** of up to [`STRETCH_ZXIDS`] transactions,
+//! the newest stretch first.
 
 use super::{
     changes::{ChangeList, DELETE, PAUSE_MS_MAX, STEP_PAUSE_MS_MAX},
@@ -71,7 +72,7 @@ struct FoundRecords {
     /// A later page cannot continue the range without a gap, for this reason.
     gap: Option<String>,
     /// The newest transaction that is left for the next page.
-    rest: Zxid,
+    next_page: Zxid,
 }
 
 impl FoundRecords {
@@ -143,13 +144,11 @@ struct UndoHint {
 
 impl ZnodeSearch {
     /// Finds the page. Blocks for up to 15 s.
-    ///
-    /// # Errors
-    /// A directory cannot be listed.
     pub fn run(&self, visitor: &HistoryVisitor<'_>) -> io::Result<ZnodeHistory> {
         let started = Instant::now();
         let deadline = started + READ_TIME_MAX;
-        // A member begins a new part when it receives a snapshot. A page stays within one part.
+        // A member sets its files aside when it receives a leader's snapshot. Each such set of files is a
+        // part of its history, and a page stays within one part.
         let superseded = self.dirs.superseded().into_iter();
         let mut parts = Vec::from_iter(superseded.filter_map(|(_, dirs)| Some((dirs.logs().ok()?, dirs))));
         parts.push((self.dirs.logs()?, self.dirs.clone()));
@@ -158,7 +157,7 @@ impl ZnodeSearch {
         let snapshots = dirs.snapshots()?;
 
         let mut found = self.search(&logs, started);
-        let is_exhausted = logs.first().is_none_or(|oldest| oldest.zxid > found.rest);
+        let is_exhausted = logs.first().is_none_or(|oldest| oldest.zxid > found.next_page);
         let decoded = found.transactions.iter().filter_map(|bytes| Txn::decode_record(bytes).ok());
         let decoded = Vec::from_iter(decoded.rev());
         let clients =
@@ -174,7 +173,7 @@ impl ZnodeSearch {
             // The page begins with the state before its oldest change, unless that change is only a create.
             let is_only_create = begins_with_create && first_changes.len() == 1;
             let since = if is_only_create { oldest.zxid } else { Zxid(oldest.zxid.0 - 1) };
-            let to_all = visitor.access_to_all((dirs.logs == self.dirs.logs).then_some(since));
+            let access_to_all = visitor.access_to_all((dirs.logs == self.dirs.logs).then_some(since));
 
             let snapshot = snapshots.iter().rfind(|snapshot| snapshot.zxid < oldest.zxid);
             let snapshot = snapshot.filter(|_| !begins_with_create);
@@ -184,11 +183,11 @@ impl ZnodeSearch {
             });
             let has_base = is_adjacent && !found.is_full;
             let commands = self.undo_commands(&logs, &decoded, &undo, deadline);
-            let stored = snapshot.filter(|_| has_base || to_all.is_none());
-            let stored = stored.and_then(|snapshot| self.state_in(snapshot, oldest.zxid, deadline));
+            let stored = snapshot.filter(|_| has_base || access_to_all.is_none());
+            let stored = stored.and_then(|snapshot| self.in_snapshot(snapshot, oldest.zxid, deadline));
 
             let mut replayed = BTreeMap::new();
-            if to_all.is_none() {
+            if access_to_all.is_none() {
                 let mut replay = AclReplay::new(visitor, since..=newest.zxid);
                 if let Some(stored) = &stored {
                     replay.begin_with(&stored.acl, stored.aversion);
@@ -201,7 +200,8 @@ impl ZnodeSearch {
                 self.replay_acls(&mut replay, &logs, after, deadline);
                 replayed = replay.finish();
             }
-            let access_to = |zxid: Zxid| to_all.or(replayed.get(&zxid).copied()).unwrap_or(Access::Unknown);
+            let access_to =
+                |zxid: Zxid| access_to_all.or(replayed.get(&zxid).copied()).unwrap_or(Access::Unknown);
 
             for ((header, txn, _), command) in decoded.iter().zip(&commands) {
                 let is_partial = self.has_changes_outside(header, txn);
@@ -222,7 +222,7 @@ impl ZnodeSearch {
             base,
             searched_from: found.first.map(|(zxid, time)| SearchStart { zxid: zxid.to_string(), time }),
             gap: found.gap,
-            next: (!is_exhausted || !parts.is_empty()).then(|| found.rest.to_string()),
+            next: (!is_exhausted || !parts.is_empty()).then(|| found.next_page.to_string()),
             history_command: undo.history_command(&self.path),
         })
     }
@@ -300,7 +300,7 @@ impl ZnodeSearch {
         }
     }
 
-    /// Only a record that contains these bytes is decoded.
+    /// The path as a record encodes it. Only the records that contain these bytes are decoded.
     fn encoded_path(&self) -> Vec<u8> {
         [&(self.path.len() as u32).to_be_bytes(), self.path.as_bytes()].concat()
     }
@@ -310,9 +310,9 @@ impl ZnodeSearch {
     }
 
     fn search(&self, logs: &[NamedFile], started: Instant) -> FoundRecords {
-        let mut found = FoundRecords { rest: self.through, ..FoundRecords::default() };
-        while let Some(log) = logs.iter().rfind(|log| log.zxid <= found.rest) {
-            match self.search_stretch(log, found.rest, started + READ_TIME_MAX) {
+        let mut found = FoundRecords { next_page: self.through, ..FoundRecords::default() };
+        while let Some(log) = logs.iter().rfind(|log| log.zxid <= found.next_page) {
+            match self.search_stretch(log, found.next_page, started + READ_TIME_MAX) {
                 Ok(mut older) => {
                     found.transactions.into_iter().for_each(|transaction| older.push(transaction));
                     older.first = older.first.or(found.first);
@@ -320,7 +320,7 @@ impl ZnodeSearch {
                 }
                 Err(error) => {
                     found.gap = Some(format!("{} was not searched: {error}.", log.path.display()));
-                    found.rest = Zxid(log.zxid.0 - 1);
+                    found.next_page = Zxid(log.zxid.0 - 1);
                 }
             }
             if found.is_full || found.gap.is_some() || started.elapsed() >= SEARCH_TIME {
@@ -331,7 +331,7 @@ impl ZnodeSearch {
             && let Ok((oldest, ..)) = Txn::decode_record(&found.transactions[0])
         {
             found.first = Some((oldest.zxid, oldest.time_ms));
-            found.rest = Zxid(oldest.zxid.0 - 1);
+            found.next_page = Zxid(oldest.zxid.0 - 1);
         }
         found
     }
@@ -351,7 +351,7 @@ impl ZnodeSearch {
             }
             true
         })?;
-        found.rest = Zxid(found.first.map_or(log.zxid, |(zxid, _)| zxid).0 - 1);
+        found.next_page = Zxid(found.first.map_or(log.zxid, |(zxid, _)| zxid).0 - 1);
         Ok(found)
     }
 
@@ -394,12 +394,14 @@ impl ZnodeSearch {
                 return Some(command);
             }
             let reached = from.min(first);
+            // Search twice as far back.
             from = Zxid(reached.0.saturating_sub(delete.zxid.0 - reached.0));
         }
     }
 
-    /// The znode's data and ACL in `snapshot`, unless the snapshot has a trace of the transaction `before`.
-    fn state_in(&self, snapshot: &NamedFile, before: Zxid, deadline: Instant) -> Option<StoredZnode> {
+    /// The znode's data and ACL in `snapshot`. `None` if the snapshot already includes the transaction
+    /// `before` or a later one, as a fuzzy snapshot of Apache can.
+    fn in_snapshot(&self, snapshot: &NamedFile, before: Zxid, deadline: Instant) -> Option<StoredZnode> {
         let mut state = None;
         let facts = snapshot_scan::scan_znode(&snapshot.path, &self.path, deadline, |node| {
             let (data, acl) = (base64(node.data), masked_text(&node.acl));
@@ -440,7 +442,8 @@ fn row(
     let TxnHeader { session, zxid, time_ms, .. } = *change.header;
     let client = clients.during(session, LogSpan { first: (zxid, time_ms), last: (zxid, time_ms) });
     let (undo, state) = match access.hidden() {
-        // An operator who is locked out needs the command. The count would be the size of the subtree.
+        // An operator who is locked out needs the command. The count is omitted, because it would reveal the
+        // size of the subtree.
         Some(hidden) => {
             (undo.map(|undo| UndoHint { count: None, ..undo }), Some(PastZnode::Hidden { hidden }))
         }

@@ -65,9 +65,8 @@ pub struct Serving {
 /// The outcome of querying one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It serves clients.
     Serving(Serving),
-    /// It leads, and serves no clients: see `Cluster::with_silent_leader`.
+    /// It is the leader, but serves no clients because of `leaderServes=no`.
     SilentLeader,
     /// It runs, but is starting, catching up or without a quorum.
     NotServing,
@@ -112,22 +111,18 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    /// See [`State::serving`].
     pub fn serving(&self) -> Option<&Serving> {
         self.state.serving()
     }
 
-    /// See [`State::role`].
     pub fn role(&self) -> &str {
         self.state.role()
     }
 
-    /// See [`State::problem`].
     pub fn problem(&self) -> Option<&str> {
         self.state.problem()
     }
 
-    /// Whether it leads, follows or observes.
     pub fn is_in_ensemble(&self) -> bool {
         ["leader", "follower", "observer"].contains(&self.role())
     }
@@ -144,7 +139,6 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// The member with this id, if it was queried.
     pub fn member(&self, id: ServerId) -> Option<&MemberStatus> {
         self.members.iter().find(|member| member.target.id == id)
     }
@@ -167,9 +161,9 @@ impl Cluster {
         self
     }
 
-    /// For a caller whose own observer serves, which proves that a quorum runs. If too many voters seem to be
-    /// down for that, their client ports are closed to this host or have other numbers, so their state is
-    /// unknown.
+    /// Corrects the states for a caller whose own observer is serving, which proves that a quorum runs. If
+    /// too many voters seem to be down for a quorum, their client ports must be firewalled or have other
+    /// numbers. Their state then becomes unknown.
     pub fn with_proven_quorum(mut self) -> Self {
         let may_run = |id| self.member(id).is_none_or(|member| !matches!(member.state, State::Down(_)));
         if failure_tolerance(&self.ensemble, may_run).is_some() {
@@ -192,13 +186,9 @@ impl Cluster {
         leaders.max_by_key(|member| member.serving().map(|serving| serving.zxid))
     }
 
-    /// The members that report that they lead.
     pub fn leaders(&self) -> Vec<ServerId> {
-        self.members
-            .iter()
-            .filter(|member| member.role() == "leader")
-            .map(|member| member.target.id)
-            .collect()
+        let leaders = self.members.iter().filter(|member| member.role() == "leader");
+        leaders.map(|member| member.target.id).collect()
     }
 
     /// By how many transactions `member` is behind the leader. Members are not asked at the same instant, so under load a
@@ -215,13 +205,9 @@ impl Cluster {
         self.failure_tolerance_without(None)
     }
 
-    /// The same if the server `stopped` were down, too.
+    /// Like [`Self::failure_tolerance`], if the server `stopped` were down too.
     pub fn failure_tolerance_without(&self, stopped: Option<ServerId>) -> Option<usize> {
-        let is_up = |id: ServerId| {
-            Some(id) != stopped
-                && self.members.iter().any(|member| member.target.id == id && member.is_in_ensemble())
-        };
-        failure_tolerance(&self.ensemble, is_up)
+        failure_tolerance(&self.ensemble, |id| Some(id) != stopped && self.serves(id))
     }
 }
 
@@ -244,8 +230,9 @@ pub fn lag(leader: u64, own: u64) -> u64 {
     leader.saturating_sub(own.max(epoch_start))
 }
 
-/// How many of the voters that are up may fail at worst. A quorum is more than half of the weight in more than half of the groups
-/// that have any weight; without `group` lines all voters are one group and weigh the same.
+/// How many more voters may fail, whichever they are, before the quorum is lost. `None` if the voters that
+/// are up are no quorum. A quorum is more than half of the weight in more than half of the groups that have
+/// any weight. Without `group` lines, all voters form one group and have the same weight.
 pub fn failure_tolerance(ensemble: &Ensemble, is_up: impl Fn(ServerId) -> bool) -> Option<usize> {
     let mut groups = BTreeMap::<Option<i64>, (u128, Vec<u128>)>::new();
     for voter in ensemble.voters() {
@@ -291,13 +278,13 @@ fn client_port(cfg: &Config, ensemble: &Ensemble, member: &Member) -> Option<(Ho
         let host = if is_any(host) { "localhost" } else { host };
         HostPort { host: host.to_owned(), port }
     };
-    // A loopback address of another host would lead to the server on this one.
+    // Another host's loopback address would lead to the server on this host.
     let is_reachable = |bound: &str| is_own || !is_loopback(bound) || is_loopback(peer);
     let of_line = |line: Option<&HostPort>| {
         let HostPort { host, port } = line.filter(|line| is_reachable(&line.host))?;
         Some(at(if is_any(host) { peer } else { host }, *port))
     };
-    let same_as_here = |port: Option<u16>, bound: Option<&str>| {
+    let from_own_config = |port: Option<u16>, bound: Option<&str>| {
         let port = port.filter(|port| *port != 0)?;
         let bound = bound.filter(|bound| !is_any(bound));
         if is_own {
@@ -310,12 +297,13 @@ fn client_port(cfg: &Config, ensemble: &Ensemble, member: &Member) -> Option<(Ho
         // An observer may serve only its own host. That does not show where the others listen.
         (!shares_host && (is_observer(cfg) || bound.is_none_or(is_reachable))).then(|| at(peer, port))
     };
-    let plain = same_as_here(cfg.listen.port, cfg.listen.host.as_deref()).filter(|_| member.client.is_none());
+    let plain =
+        from_own_config(cfg.listen.port, cfg.listen.host.as_deref()).filter(|_| member.client.is_none());
     let by_preference = [
         (of_line(member.client.as_ref()), false),
         (of_line(member.secure.as_ref()), true),
         (plain, false),
-        (same_as_here(cfg.tls.port, cfg.tls.host.as_deref()), true),
+        (from_own_config(cfg.tls.port, cfg.tls.host.as_deref()), true),
     ];
     by_preference.into_iter().find_map(|(address, is_tls)| Some((address?, is_tls)))
 }
@@ -337,8 +325,8 @@ fn is_loopback(host: &str) -> bool {
 enum Progress {
     /// The thread's socket, so that the caller can interrupt the wait.
     Connected(TcpStream),
-    Reason(ServerId, String),
-    Obstacles(Vec<Obstacle>),
+    /// A member's reply to `srvr`.
+    Reply(ServerId, String),
     Done(usize, State),
 }
 
@@ -352,8 +340,8 @@ pub fn survey_members(
 ) -> (Cluster, Vec<Obstacle>) {
     let deadline = Instant::now() + timeout;
     let (sender, receiver) = mpsc::channel();
-    let silent = State::Down(format!("no reply within {} s", timeout.as_secs_f32()));
-    let mut states = vec![silent; targets.len()];
+    let no_reply = State::Down(format!("no reply within {} s", timeout.as_secs_f32()));
+    let mut states = vec![no_reply; targets.len()];
     for (index, target) in targets.iter().enumerate() {
         let Some(address) = target.address.clone() else {
             let reason = "the configuration names no client port of it that can be reached from here";
@@ -380,8 +368,11 @@ pub fn survey_members(
     while let Ok(progress) = receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
         match progress {
             Progress::Connected(socket) => sockets.push(socket),
-            Progress::Reason(id, reason) => reasons.extend([(id, reason)]),
-            Progress::Obstacles(reported) => obstacles.extend(reported),
+            Progress::Reply(id, reply) => {
+                let reason = reply.lines().find_map(|line| line.strip_prefix("Reason: "));
+                reasons.extend(reason.map(|reason| (id, crate::text::printable(reason))));
+                obstacles.extend(Obstacle::all_in(&reply, id));
+            }
             Progress::Done(index, state) => states[index] = state,
         }
     }
@@ -415,9 +406,9 @@ fn query(
     };
     match exchange() {
         Ok(reply) => {
-            let _ = stated_reason(&reply).map(|reason| progress.send(Progress::Reason(id, reason)));
-            let _ = progress.send(Progress::Obstacles(Obstacle::all_in(&reply, id)));
-            Some(parse(&reply))
+            let state = parse(&reply);
+            let _ = progress.send(Progress::Reply(id, reply));
+            Some(state)
         }
         Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => None,
         Err(error) if is_tls => Some(State::Unknown(format!("TLS failed: {}", reason(&error)))),
@@ -425,10 +416,8 @@ fn query(
     }
 }
 
-/// Connects to the first address of the host that accepts. Each gets its share of the time.
-///
-/// # Errors
-/// The name does not resolve, or the error of the last address. The resolver may take longer than `deadline`.
+/// Connects to the first address of the host that accepts. The time until `deadline` is divided among the
+/// addresses. The DNS lookup may exceed `deadline`.
 pub fn connect(address: &HostPort, deadline: Instant) -> io::Result<TcpStream> {
     let unresolved = || io::Error::new(io::ErrorKind::NotFound, "its name does not resolve");
     let resolved: Vec<_> =
@@ -444,15 +433,10 @@ pub fn connect(address: &HostPort, deadline: Instant) -> io::Result<TcpStream> {
     Err(failure)
 }
 
-/// An error without its number: `connection refused`.
+/// The text of an error without its errno, such as `connection refused`.
 pub fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     text.split_once(" (os error").map_or(text.clone(), |(words, _)| words.to_lowercase())
-}
-
-/// Why a server serves no clients, if its reply to `srvr` states that.
-pub(crate) fn stated_reason(reply: &str) -> Option<String> {
-    reply.lines().find_map(|line| line.strip_prefix("Reason: ")).map(crate::text::printable)
 }
 
 /// Reads a reply to `srvr`.

@@ -1,5 +1,6 @@
-//! Why members could not lead: the lines that a server adds to its reply to `srvr`, and the sentences for
-//! operators.
+//! An **obstacle** is a reason why a member could not lead if it were elected, such as a full disk. A server
+//! adds a line for each obstacle to its reply to `srvr`. This file writes and parses those lines, and merges
+//! them into sentences for operators.
 
 use crate::text::printable;
 use std::collections::BTreeMap;
@@ -11,7 +12,6 @@ const PREFIX: &str = "Cannot lead: server ";
 /// The start of a reason that also keeps its member from serving.
 const ABSENCE: &str = "it has left the ensemble";
 
-/// One reason why a member could not lead if it were elected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Obstacle {
     server: ServerId,
