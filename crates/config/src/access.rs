@@ -1,4 +1,4 @@
-//! The SASL logins of clients, loaded as the configuration specifies.
+//! Sets up the SASL logins of clients from the configuration and the JAAS file.
 
 use crate::{
     Config, ConfigError,
@@ -9,7 +9,7 @@ use zkfast_sasl::{Acceptor, Audience, Naming};
 /// How clients log in by SASL, and which identity they get.
 #[derive(Clone, Debug)]
 pub struct Logins {
-    /// Verifies their tokens.
+    /// Verifies the clients' tokens.
     pub acceptor: Acceptor,
     /// Maps an authenticated name to an ACL identity.
     pub naming: Naming,
@@ -19,11 +19,12 @@ pub struct Logins {
     pub allows_failed: bool,
 }
 
-/// How clients log in by SASL, `None` if they cannot.
+/// Sets up the logins. Returns `None` if clients cannot log in by SASL.
 ///
 /// # Errors
-/// If logins are required and cannot be set up. If they are optional, an unusable JAAS file is only logged, and no client can log
-/// in: that grants no access, and existing servers without SASL were started with such flags.
+/// Logins are required, and cannot be set up. If they are optional, an unusable JAAS file is only logged, and
+/// no client can log in. That grants no access, and existing servers that do not use SASL run with such
+/// flags.
 pub fn logins(cfg: &Config) -> Result<Option<Logins>, ConfigError> {
     if cfg.protection.enforces("sasl") {
         return prepare(&cfg.sasl).map(Some);
@@ -46,9 +47,8 @@ pub fn logins(cfg: &Config) -> Result<Option<Logins>, ConfigError> {
 }
 
 fn prepare(keys: &SaslKeys) -> Result<Logins, ConfigError> {
-    let file = keys.jaas.as_ref().map(|(path, _)| path.as_path());
     let acceptor = Acceptor::new(keys.section(&keys.server_section)?, Audience::CLIENTS)
-        .map_err(|unfit| ConfigError::new(unfit.what, unfit.fix).at(file, None))?;
+        .map_err(|unfit| keys.section_error(unfit))?;
     if !keys.has_scheme {
         log::warn!(
             "Access lists cannot name SASL users, as with Apache, without authProvider.sasl={SASL_PROVIDER}."

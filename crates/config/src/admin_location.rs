@@ -1,21 +1,21 @@
-//! How a client port reports the address of its server's AdminServer: in a header of its reply to any HTTP request.
+//! Lets a tool find a server's AdminServer through its client port. The client port replies to an HTTP
+//! request with a header that has the AdminServer's address.
 //!
 //! The request is HTTP because a tool does not know whether it was given a client port or an AdminServer. Both reply to it.
 
 use crate::keys::admin::Https;
 use std::net::SocketAddr;
 
-/// What the tools request. It needs no credentials.
+/// The URL path that the tools request. It needs no credentials.
 pub const TARGET: &str = "/livez?admin-server";
 
-/// Its value is `none`, or `ADDRESS SCHEMES CALLER_PORT`. Readers ignore further words.
+/// The header's value is `none`, or `ADDRESS SCHEMES CALLER_PORT`. Readers ignore further words.
 pub const HEADER: &str = "zkfast-admin-server";
 
 /// The value of [`HEADER`].
 pub struct AdminLocation {
     /// The address that the AdminServer is bound to.
     pub address: SocketAddr,
-    /// Whether it speaks TLS.
     pub https: Https,
     /// The source port of the request, as the server saw it. Behind a tunnel it differs from the caller's own.
     pub caller_port: u16,

@@ -1,33 +1,33 @@
-//! Moments as text, in UTC.
+//! Reads the wall clock, and formats timestamps in UTC.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 use time::{OffsetDateTime, PrimitiveDateTime};
 
 /// Converts milliseconds since 1970 to a date and time, clamped to the supported range of years.
-fn moment(ms: i64) -> OffsetDateTime {
+fn utc(ms: i64) -> OffsetDateTime {
     let end = if ms < 0 { PrimitiveDateTime::MIN } else { PrimitiveDateTime::MAX };
     OffsetDateTime::from_unix_timestamp(ms.div_euclid(1000)).unwrap_or(end.assume_utc())
 }
 
 /// Milliseconds since 1970 as `2026-11-22 15:47:04`.
 pub fn date_time(ms: i64) -> String {
-    let moment = moment(ms);
-    let (year, month, day) = moment.to_calendar_date();
-    let (hour, minute, second) = moment.to_hms();
+    let utc = utc(ms);
+    let (year, month, day) = utc.to_calendar_date();
+    let (hour, minute, second) = utc.to_hms();
     format!("{year:04}-{:02}-{day:02} {hour:02}:{minute:02}:{second:02}", u8::from(month))
 }
 
-/// The same as Java's `Date` writes it: `Sun Nov 22 15:47:04 UTC 2026`.
+/// Milliseconds since 1970 in the format of Java's `Date`: `Sun Nov 22 15:47:04 UTC 2026`.
 pub fn java_date(ms: i64) -> String {
-    let moment = moment(ms);
-    let (year, month, day) = moment.to_calendar_date();
-    let (hour, minute, second) = moment.to_hms();
-    let (weekday, month) = (moment.weekday().to_string(), month.to_string());
+    let utc = utc(ms);
+    let (year, month, day) = utc.to_calendar_date();
+    let (hour, minute, second) = utc.to_hms();
+    let (weekday, month) = (utc.weekday().to_string(), month.to_string());
     format!("{} {} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}", &weekday[..3], &month[..3])
 }
 
-/// Milliseconds since 1970 by the machine's calendar; may leap. For ctime, mtime and TTL alone, and in few modules:
-/// `WALL_CLOCK_MODULES` in `tests/project/tidy/rules.rs`.
+/// The wall clock in milliseconds since 1970. It may jump, so use it only for ctime, mtime and TTL.
+/// `WALL_CLOCK_MODULES` in `tests/project/tidy/rules.rs` lists the modules that may read it.
 pub fn wall_ms() -> i64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)

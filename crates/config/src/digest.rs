@@ -6,9 +6,9 @@ use sha1::{Digest, Sha1};
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
 use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
 
-/// The identity that `user:password` proves: the user and a digest of the whole (A4).
+/// The identity for the credentials `user:password`: the user name, and a digest of the credentials (A4).
 ///
-/// Bytes that are no UTF-8 are read as Java's `new String(bytes)` reads them.
+/// Invalid UTF-8 is replaced, as by Java's `new String(bytes)`.
 pub fn digest_identity(credentials: &[u8], algorithm: DigestAlgorithm) -> String {
     let text = String::from_utf8_lossy(credentials);
     let user = text.split(':').next().unwrap_or_default();

@@ -8,54 +8,53 @@ use crate::{
 };
 use std::{collections::BTreeMap, path::Path};
 
-/// One setting as the server takes it. Secrets are masked.
+/// One setting with the value that the server uses. Secrets are masked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EffectiveValue {
     pub key: String,
     pub value: String,
-    /// `line 4`, `-Dzookeeper.snapCount in java.env`, `default`, and what else is to be said of it.
+    /// Such as `line 4`, `-Dzookeeper.snapCount in java.env` or `default`, with any remark.
     pub source: String,
-    /// Nobody set it, and few operators need to know it.
+    /// The value is a default that `zkfast check` shows only with `--all`.
     pub is_minor: bool,
 }
 
 /// The settings of `cfg`, by key.
 pub fn values(cfg: &Config) -> Vec<EffectiveValue> {
-    let (set, used) = (&cfg.reading.settings, &cfg.reading.report.used);
+    let (settings, used) = (&cfg.reading.settings, &cfg.reading.report.used);
     let mut values = BTreeMap::new();
     let mut add = |name: String, key: &str, value: &str, source: String, is_minor: bool| {
         let (shown, value) = (key_without_secret(key).into_owned(), without_secret(key, value).to_owned());
         values.insert(name, EffectiveValue { key: shown, value, source, is_minor });
     };
-    let in_words = keys::rows().filter_map(|row| Some((row.name, row.default_text?)));
-    for (key, value) in used.iter().map(|(key, value)| (&**key, &**value)).chain(in_words) {
+    let described_defaults = keys::rows().filter_map(|row| Some((row.name, row.default_text?)));
+    for (key, value) in used.iter().map(|(key, value)| (&**key, &**value)).chain(described_defaults) {
         let is_listed = keys::rows().any(|row| row.is_listed && row.name == key);
         add(key.to_owned(), key, value, "default".to_owned(), !is_listed);
     }
-    let idle = set.idle.iter().map(|setting| (setting, false));
-    for (Setting { key, value, origin, treatment }, is_read) in set.all().map(|one| (one, true)).chain(idle) {
-        let place = match (origin, set.file.as_deref().and_then(Path::file_name)) {
+    let misplaced = settings.misplaced.iter().map(|setting| (setting, false));
+    let all = settings.all().map(|setting| (setting, true)).chain(misplaced);
+    for (Setting { key, value, origin, treatment }, is_read) in all {
+        let location = match (origin, settings.file.as_deref().and_then(Path::file_name)) {
             (Origin::Line(line), Some(name)) => format!("{}:{line}", name.display()),
             _ => origin.to_string(),
         };
         let (name, shown, source) = match used.get(key) {
             _ if !is_read || *treatment != Some(Treatment::Obeyed) => {
-                (format!("{key} (idle)"), value, format!("{place}; has no effect"))
+                (format!("{key} (idle)"), value, format!("{location}; has no effect"))
             }
-            Some(taken) if !taken.eq_ignore_ascii_case(value) => {
-                (key.clone(), taken, format!("{place}, which says {}", without_secret(key, value)))
+            Some(effective) if !effective.eq_ignore_ascii_case(value) => {
+                (key.clone(), effective, format!("{location}, which says {}", without_secret(key, value)))
             }
-            _ => (key.clone(), value, place),
+            _ => (key.clone(), value, location),
         };
         add(name, key, shown, source, false);
     }
-    if let Some(dynamic) = set.text(member::DYNAMIC_FILE.name) {
+    if let Some(dynamic) = settings.text(member::DYNAMIC_FILE.name) {
         for member in &cfg.ensemble.members {
             let (key, value) = (format!("server.{}", member.id), member.to_string());
-            values.insert(
-                key.clone(),
-                EffectiveValue { key, value, source: dynamic.to_owned(), is_minor: false },
-            );
+            let source = dynamic.to_owned();
+            values.insert(key.clone(), EffectiveValue { key, value, source, is_minor: false });
         }
     }
     values.into_values().collect()
@@ -67,7 +66,7 @@ mod tests {
     use crate::JavaFlags;
     use std::fs;
 
-    /// Danger: `check` shows what the file says where the server goes by something else; or it shows a password.
+    /// Danger: `check` shows the file's value although the server uses another, or it shows a password.
     #[test]
     fn each_value_is_the_one_in_force_and_names_its_source() {
         let dir = tempfile::tempdir().expect("a directory");

@@ -14,16 +14,16 @@ pub struct ConfigError {
     pub line: Option<usize>,
     /// The problem, naming key and value.
     pub what: String,
-    /// A suggested fix for the operator.
     pub fix: String,
 }
 
-/// Writes the invisible characters outside ASCII as `\uXXXX`, as in `zoo.cfg`. A path in UTF-8 often has some
-/// after it was read as ISO 8859-1.
+/// Escapes the invisible characters outside ASCII as `\uXXXX`, as in `zoo.cfg`. A UTF-8 path often has such
+/// characters after it was read as ISO 8859-1.
 pub fn legible(text: &str) -> String {
+    const SOFT_HYPHEN: char = '\u{ad}';
     let mut shown = String::with_capacity(text.len());
     for char in text.chars() {
-        if !char.is_ascii() && (char.is_control() || char.is_whitespace() || char == '\u{ad}') {
+        if !char.is_ascii() && (char.is_control() || char.is_whitespace() || char == SOFT_HYPHEN) {
             shown += &format!("\\u{:04x}", u32::from(char));
         } else {
             shown.push(char);
@@ -50,6 +50,7 @@ pub struct ConfigWarning {
     pub text: String,
 }
 
+/// The cause of a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WarningKind {
     /// The key is set twice, and the last value counts.
@@ -58,11 +59,12 @@ pub(crate) enum WarningKind {
     Misspelt(&'static str),
     /// The value includes a comment, quotes or a semicolon.
     StrayText,
-    /// The value is replaced, has no effect or is unwise.
+    /// The value is replaced, has no effect or is risky.
     Value,
 }
 
 impl WarningKind {
+    /// Creates a warning of this kind about `key`.
     pub(crate) fn about<'k>(self, key: impl Into<Option<&'k str>>, text: impl Into<String>) -> ConfigWarning {
         ConfigWarning { key: key.into().map(str::to_owned), kind: self, text: text.into() }
     }
@@ -94,7 +96,7 @@ impl ConfigError {
     }
 
     /// Adds the `typos`, which may explain the error. When startup fails, the operator would not see them otherwise.
-    pub(crate) fn with_causes(mut self, typos: &[Typo]) -> Self {
+    pub(crate) fn with_typos(mut self, typos: &[Typo]) -> Self {
         self.fix.extend(typos.iter().flat_map(|(Typo::Key(text) | Typo::Value(text))| [" Note: ", text]));
         self
     }

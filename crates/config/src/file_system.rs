@@ -1,5 +1,6 @@
-//! The operations that some file systems lack. Apache uses none of them, so it runs on FUSE mounts, SMB
-//! shares and VirtualBox's shared folders, and zkfast has to run there too.
+//! File operations that tolerate a file system without support for them. Apache uses none of these
+//! operations, so it runs on FUSE mounts, SMB shares and VirtualBox's shared folders. zkfast must run there
+//! too.
 
 use rustix::io::Errno;
 use std::{
@@ -13,12 +14,12 @@ pub fn is_unsupported(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS))
 }
 
-/// Makes the names in a directory durable, if its file system can.
+/// Calls fsync on a directory, so that its entries are durable, if the file system supports that.
 pub fn sync_names(directory: &Path) -> io::Result<()> {
     sync_open_directory(&File::open(directory)?)
 }
 
-/// As [`sync_names`]. PostgreSQL's `fsync_fname_ext` continues after EINVAL too.
+/// Like [`sync_names`], for a directory that is open. PostgreSQL's `fsync_fname_ext` ignores EINVAL too.
 pub fn sync_open_directory(directory: &File) -> io::Result<()> {
     directory.sync_all().or_else(|error| if is_unsupported(&error) { Ok(()) } else { Err(error) })
 }

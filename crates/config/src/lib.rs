@@ -33,12 +33,11 @@ pub use host::{
 };
 pub use java_flags::JavaFlags;
 pub use keys::keeper::KeeperKeys;
-use keys::whitelist;
+pub use keys::whitelist::Whitelist;
 pub use keys::{admin, client, log_writes, protection, reports::ReportKeys, sasl, tls};
 pub use memory::{MemoryBudget, MemoryLimit};
 pub use sources::{environment, java_flags, my_id, properties, secrets, settings};
 pub use sources::{jvm_command::JvmCommand, jvm_process::JvmProcess};
 pub use sources::{small_file::read_small_file, spaced_path};
 pub use start_error::StartError;
-pub use whitelist::Whitelist;
 pub use zoo_cfg::Config;

@@ -1,136 +1,148 @@
-//! Limits that matter to several modules or to operators, each with its reason and the behaviour when it is reached.
+//! The limits that matter to several modules or to operators, each with its reason. "When full" describes
+//! what happens at the limit.
 //!
-//! Every queue is bounded; the bound of a module's internal queue is defined in that module. Operators set
-//! some limits in `zoo.cfg` (see [`crate::Config`]); their allowed ranges are defined here too. The byte
-//! limits of the pipeline and the links are ceilings: under a memory limit they are smaller
-//! ([`crate::MemoryBudget`]).
+//! Every queue is bounded. The bound of a module's internal queue is defined in that module. The allowed
+//! ranges of some keys of `zoo.cfg` are defined here too. The byte limits of the pipeline and the links are
+//! ceilings: under a memory limit they are smaller ([`crate::MemoryBudget`]).
 
-/// Client cores at most: watch masks are one bit per core in a `u64` (`tree/watch`).
+/// The most client cores. A watch mask is a `u64` with one bit for each core (`tree/watch`).
 pub const CLIENT_CORES_MAX: usize = 63;
 
-/// One client core sits beside the pipeline core unless both share one thread.
+/// The fewest cores. With 1, the pipeline and the only client core share a thread.
 pub const CORES_MIN: usize = 1;
 
-/// Submissions that wait between one client core and the pipeline. 64 connections with 64 requests in flight each
-/// fit twice; at 200 bytes a request that is below 2 MB a core. Full: the core stops reading the sockets that write.
+/// The submissions in the lane from one client core to the pipeline: twice 64 connections with 64 requests in
+/// flight each. At 200 bytes a request, that is below 2 MB. When full, the core stops reading the sockets
+/// that send writes.
 pub const SUBMIT_LANE_SLOTS: usize = 8192;
 
-/// Commit batches that wait between the pipeline and one client core. A slot is one shared pointer to a batch. Full:
-/// the pipeline waits for that core before it commits more; a core that is a quarter full is woken at once.
+/// The commit batches in the lane from the pipeline to one client core, each a shared pointer. A core is
+/// woken at once when its lane is 25 % full. When full, the pipeline waits for that core before it commits
+/// more.
 pub const COMMIT_LANE_SLOTS: usize = 4096;
 
-/// Small submissions that the pipeline takes from the lanes in one turn (a long one counts as several), so that no core starves the others, and so that the
-/// first of a thousand requests are on their way to the disk while the last are still prepared
-/// (docs/internals/design-decisions.md, "Pipeline").
+/// The small submissions that the pipeline takes from the lanes in one turn. A large one counts as several.
+/// With this limit no core starves the others, and the first of 1,000 requests are being logged while the
+/// last are still prepared (docs/internals/design-decisions.md, "Pipeline").
 pub const SUBMITS_PER_TURN: usize = 256;
 
-/// Submissions after which a client core wakes the pipeline in the middle of its turn. With fewer the pipeline writes
-/// batches that are not worth a flush; with more it sleeps while there is work.
+/// A client core wakes the pipeline in the middle of a turn after this many submissions. With fewer, the
+/// pipeline flushes batches that are too small. With more, it sleeps while there is work.
 pub const SUBMITS_PER_RING: usize = 128;
 
-/// Applied transactions that go to the client cores as one batch, so that they answer the first while the last are still
-/// applied.
+/// The applied transactions in one batch for the client cores. The cores answer one batch while the pipeline
+/// applies the next.
 pub const STEPS_PER_BATCH: usize = 64;
 
-/// Requests whose znodes are fetched into the caches together, before the first of them is prepared or applied: about
-/// as many cache misses as a core can have under way.
+/// The requests whose znodes are prefetched together, before the first is prepared or applied. A CPU can have
+/// about this many cache misses in flight.
 pub const PREFETCHED: usize = 32;
 
-/// Requests of one connection that are in the server at once, answered or not. kazoo and the Java client pipeline
-/// hundreds, Kafka's controller thousands. Full: its socket is not read until an answer leaves.
+/// The outstanding requests of one connection, including those whose reply is not yet sent. kazoo and the
+/// Java client pipeline hundreds, and Kafka's controller thousands. When full, the socket is not read until a
+/// reply is sent.
 pub const OUTSTANDING_PER_CONNECTION: usize = 4096;
 
-/// Bytes of one connection's requests that are in the server at once: what other clients' writes may have to wait for. The last
-/// request may exceed it. Full: as above.
+/// The bytes of one connection's outstanding requests, which other clients' writes may have to wait for. The
+/// last request may exceed the limit. When full, the socket is not read until a reply is sent.
 pub const OUTSTANDING_BYTES_PER_CONNECTION: usize = 2 << 20;
 
-/// The most that each byte of a multi weighs against that limit: 32 bytes are enough to change a znode.
+/// A multi counts against that limit with up to this multiple of its size, because 32 bytes of a multi can
+/// change a znode.
 pub const MULTI_BYTE_COST: usize = 4;
 
-/// Requests and replies from this length on wait while memory is low; shorter ones never do.
+/// Requests and replies of at least this size wait while memory is low. Smaller ones never wait.
 pub const LARGE_MESSAGE_BYTES: usize = 16 << 10;
 
 /// Maximum authenticated identities per connection. Any password creates one, and all are sent with every write; applications use
 /// only a few.
 pub const IDENTITIES_MAX: usize = 256;
 
-/// Bytes of their names together.
+/// The total bytes of one connection's identities.
 pub const IDENTITY_BYTES_MAX: usize = 256 * IDENTITIES_MAX;
 
-/// Requests of all connections of one client core that are in the server at once, if `globalOutstandingLimit` does not
-/// say otherwise: 256 connections with 64 in flight each. Full: only connections that wait for nothing are read.
+/// The default of `globalOutstandingLimit`, the outstanding requests of one client core: 256 connections with
+/// 64 each. When full, only connections without an outstanding request are read.
 pub const OUTSTANDING_PER_CORE: u32 = 16_384;
 
-/// Bytes of writes of one client core that wait for the pipeline, or less under a memory limit. Full: large
-/// requests stay in their sockets, and small ones are read only from connections that wait for little.
+/// The bytes of one client core's writes that wait for the pipeline; less under a memory limit. When full,
+/// large requests stay in their sockets, and small ones are read only from connections with few outstanding
+/// bytes.
 pub const OUTSTANDING_BYTES_PER_CORE: usize = 64 << 20;
 
 /// Sessions in one submission of touches (row S5).
 pub const TOUCHES_PER_SUBMISSION: usize = 1024;
 
-/// Queued submissions of session touches per client core. Full: the rest is submitted as soon as there is space.
+/// The queued submissions of session touches for each client core. When full, the rest is submitted as soon
+/// as there is space.
 pub const TOUCH_LANE_SLOTS: usize = 64;
 
-/// Connections that are sent only watch events in one turn of a client core. A send costs about 5 us, so an event with 10,000
-/// watchers would delay all other sessions by 50 ms; this limit reduces that to 5 ms. The rest follows in later turns, between
-/// which the notified clients read the new data.
+/// The connections that are sent only watch events in one turn of a client core. A send costs about 5 us, so
+/// an event with 10,000 watchers would delay all other sessions by 50 ms. This limit reduces that to 5 ms.
+/// The other watchers follow in later turns, between which the notified clients read the new data.
 pub const TOLD_PER_TURN: usize = 1024;
 
-/// How often per tick a client core reports active sessions and checks for connections without a session. A delay of a quarter
-/// tick is within the rounding of row S4.
+/// The sweeps in each tick. In a **sweep**, a client core reports its active sessions and checks for
+/// connections without a session. A delay of a quarter tick is within the rounding of row S4.
 pub const SWEEPS_PER_TICK: u32 = 4;
 
-/// Milliseconds between two sweeps above which a client core assumes that it was suspended or starved, and closes no connection
-/// for being idle during that time. Twice the longest sweep interval.
+/// If two sweeps are further apart than this, a client core assumes that it was suspended or starved. It then
+/// closes no connection for being idle during that time. This is twice the longest sweep interval.
 pub const SWEEP_LATE_MS: u64 = 1000;
 
-/// Bytes of replies that one connection may leave unread before its requests wait. Events do not count. Reads
-/// that a write of their session has passed are still answered.
+/// The bytes of replies that one connection may leave unread before its requests wait. Events do not count.
+/// Reads that a later write of their session has overtaken are still answered.
 pub const OUT_BUFFER_BYTES_PAUSE: usize = 1 << 20;
 
-/// Bytes of output that all client cores keep for reuse at most, and the most that is allocated in advance for one list.
+/// The most bytes of output buffers that all client cores keep for reuse. It also bounds what is allocated in
+/// advance for one list of children.
 pub const OUTPUT_BYTES: usize = 384 << 20;
 
-/// Bytes of a long output that one connection is sent in a turn, some 0.1 ms, and that its socket may hold unsent
-/// (`TCP_NOTSENT_LOWAT`). The kernel would take 4 MiB for each client that does not read, and charge them to the cgroup.
+/// The bytes of a long output that one connection is sent in a turn (about 0.1 ms), and that its socket may
+/// hold unsent (`TCP_NOTSENT_LOWAT`). Otherwise the kernel would buffer 4 MiB for each client that does not
+/// read, and charge that to the cgroup.
 pub const SEND_BYTES_PER_TURN: usize = 256 << 10;
 
 /// Bytes of events and long outputs that a client core sends in one turn, to all connections together.
 pub const BULK_BYTES_PER_TURN: usize = 32 * SEND_BYTES_PER_TURN;
 
-/// Nanoseconds of long reads in one turn after which the next ones wait until a turn has served the other requests.
+/// After this many nanoseconds of long reads in one turn, further long reads wait until a turn has served the
+/// other requests.
 pub const LONG_READS_NS_PER_TURN: u64 = 5_000_000;
 
 /// Watches that a client core lists, or removes for closed connections, in one turn: a few milliseconds.
 pub const WATCHES_PER_TURN: usize = 16_384;
 
-/// Bytes of the AdminServer's `watches` or `watches_by_path`, about four million watches. More: an error that says so.
+/// The bytes of the AdminServer's reply to `watches` or `watches_by_path`, about 4 million watches. A longer
+/// reply is replaced by an error.
 pub const JSON_LISTING_BYTES_MAX: usize = 256 << 20;
 
-/// Bytes of connections' buffers that a client core frees before it gives them back to the kernel. A
-/// hundred clients that do not read may hold a hundred times as much, and leave at once.
+/// A client core returns memory to the kernel after it has freed this many bytes of connection buffers. 100
+/// clients that do not read may hold 100 times as much, and disconnect together.
 pub const FREED_BYTES_KEPT: usize = 16 << 20;
 
-/// Bytes of a multiRead request from ClickHouse, or less under a memory limit: its default block of 65,409 rows, with paths of 240
-/// bytes. More: ClickHouse fails the query without sending the request.
+/// The bytes of a multiRead request from ClickHouse; less under a memory limit. It fits ClickHouse's default
+/// block of 65,409 rows with paths of 240 bytes. ClickHouse fails a query with a larger request, without
+/// sending it.
 pub const KEEPER_READ_REQUEST_BYTES: usize = 16 << 20;
 
-/// Bytes read from one socket at a time while many connections are held back, each of which keeps what was read last. A record
-/// of TLS must fit.
+/// The bytes of one read from a socket while many connections are waiting, because each of them keeps its
+/// last read in memory. A TLS record must fit.
 pub const READ_CHUNK_BYTES_SMALL: usize = 20 << 10;
 
 /// Bytes read from one socket at a time: a full frame of the usual sizes, and 512 connections stay within 32 MiB.
 pub const READ_CHUNK_BYTES: usize = 64 << 10;
 
-/// `jute.maxbuffer` unless set: largest request packet in bytes (row R1, 0xfffff in Java). Larger: the connection is
-/// closed with a log line that names session, path and size.
+/// The default of `jute.maxbuffer`, the largest request packet in bytes (row R1, 0xfffff in Java). A larger
+/// request closes the connection, with a log line that names session, path and size.
 pub const FRAME_BYTES_DEFAULT: u32 = 0xf_ffff;
 
 /// Small values of `jute.maxbuffer` are honoured, as in Apache: below 45 no handshake with a password fits, and no client can
 /// connect. Negative values are raised to this minimum, with the same effect.
 pub(crate) const FRAME_BYTES_MIN: u32 = 0;
 
-/// Above this one request would hold more memory than a whole log segment of the default size.
+/// The largest `jute.maxbuffer`. Above it, one request would hold more memory than a whole log file of the
+/// default size.
 pub(crate) const FRAME_BYTES_MAX: u32 = 64 << 20;
 
 /// Bytes of one flush, so that a burst does not make the first request of the next batch wait for a huge write.
@@ -145,44 +157,45 @@ pub(crate) const COMMIT_LOG_COUNT_MAX: i64 = 10_000_000;
 /// `tickTime` at most, in milliseconds: 20 ticks must fit a session timeout of 32 bits.
 pub(crate) const TICK_MS_MAX: u32 = 100_000_000;
 
-/// Bytes of a whole answer to a four-letter word. `cons` and `wchp` of a large server can be long; beyond this the
-/// text ends with a line that says so.
+/// The bytes of a reply to a four-letter command. `cons` and `wchp` of a large server can be longer, and are
+/// then truncated with a line that reports it.
 pub const FOUR_LETTER_BYTES_MAX: usize = 64 << 20;
 
-/// Log lines that wait for standard error. Full: lines are dropped and counted, no core waits.
+/// The log lines queued for standard error. When full, lines are dropped and counted, so no core waits.
 pub const LOG_LINES: usize = 4096;
 
-/// Lines queued for the audit log, if enabled. At 200,000 writes a second this covers a disk stall of 0.33 s. Full: the producing
-/// thread blocks (`runtime/audit`).
+/// The lines queued for the audit log. At 200,000 writes a second, this covers a disk stall of 0.33 s. When
+/// full, the producing thread blocks (`runtime/audit`).
 pub const AUDIT_LINES: usize = 65_536;
 
-/// Maximum milliseconds that a write of a disconnected client can stay in flight: by then it was applied, or dropped in a role
-/// change.
+/// How long the audit log waits for the outcome of a disconnected client's write. By then the write was
+/// applied, or dropped in a role change.
 pub const AUDITED_MS_MAX: u64 = 600_000;
 
 /// Connections accepted before checking again how many the client cores have taken.
 pub const ACCEPTS_PER_TURN: usize = 64;
 
-/// New connections that wait for one client core. What comes on top waits in the kernel's queue.
+/// The new connections queued for one client core. When full, further ones wait in the kernel's accept queue.
 pub const INBOX_SLOTS: usize = 1024;
 
 /// New connections that a client core takes in one turn, so that a connect storm does not delay established sessions.
 pub const GREETINGS_PER_TURN: usize = 64;
 
-/// The same where the core accepts them itself. Those that were closed while they waited count against `maxClientCnxns` for two
-/// turns, and must not use up its default of 60.
+/// The new connections in one turn of a client core that accepts them itself. Connections that were closed
+/// while queued count against `maxClientCnxns` for two turns, and must not use up its default of 60.
 pub const OWN_ACCEPTS_PER_TURN: usize = 16;
 
 /// Sessions and ephemeral nodes that expire in one turn (row S4 expires whole buckets): 10,000 simultaneous expiries must not
 /// delay the writes of live sessions. A session with more ephemerals still expires in one turn, since it is one transaction.
 pub const EXPIRIES_PER_TURN: usize = 256;
 
-/// File descriptors kept free of client connections, for log, snapshots, peers and metrics (row R6). A connection for
-/// which none is left besides these is refused as one above `maxCnxns` is.
+/// The file descriptors reserved for the log, snapshots, peers and metrics (row R6). A connection that would
+/// need one of them is refused like one above `maxCnxns`.
 pub const FILES_RESERVED: u64 = 128;
 
-/// Nanoseconds that the reads of one connection may take before the others have their turn. A thousand short reads take
-/// half of it; only counts of very many descendants and multiReads take much longer, one of them at a time.
+/// The nanoseconds that one connection's reads may take before other connections are served. 1,000 short
+/// reads take half of that. Only a multiRead or a count of very many descendants takes much longer, and those
+/// run one at a time.
 pub const TIME_PER_CONNECTION_NS: u64 = 1_000_000;
 
 /// Minimum number of children for which a client core caches the encoded list. Shorter lists are as fast to build as to copy
@@ -190,44 +203,48 @@ pub const TIME_PER_CONNECTION_NS: u64 = 1_000_000;
 pub const LIST_KEPT_MIN: usize = 1_000;
 /// Children that a client core encodes in one turn, a millisecond or two. A longer list is made in pieces.
 pub const LIST_PIECE_CHILDREN: usize = 16_384;
-/// The same in bytes, for long names.
+/// The bytes of such a piece, which bound it if the names are long.
 pub const LIST_PIECE_BYTES: usize = 1 << 20;
-/// Lists that one client core keeps. Full: the oldest one goes.
+/// The lists that one client core caches. When full, the oldest is evicted.
 pub const LISTS_MAX: usize = 32;
-/// Bytes of the lists that one client core keeps: those of 500,000 children with names of 28 bytes. Full: as above, and
-/// a longer list is not kept.
+/// The bytes of the lists that one client core caches: 500,000 children with names of 28 bytes. When full,
+/// the oldest is evicted. A longer list is not cached.
 pub const LISTS_BYTES_MAX: usize = 16 << 20;
 
-/// File descriptors of a client core itself, kept free as well: its listener, epoll instance and bell, and one to spare.
+/// The further file descriptors reserved for each client core: its listener, epoll instance and eventfd, and
+/// a spare one.
 pub const FILES_PER_CORE: u64 = 4;
 
 /// `RLIMIT_MEMLOCK` in bytes below which creating the log's io_uring may fail, on kernels that charge rings to that limit.
 pub const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
 
-/// Transactions proposed and not yet applied. Sixty-four turns of the pipeline: far more than one flush can hold, and at
-/// 200 bytes each some 3 MB. Full: the lanes are not drained until a flush has ended.
+/// The transactions that are proposed and not yet applied: 64 turns of the pipeline. That is far more than
+/// one flush holds, and about 3 MB at 200 bytes each. When full, the lanes are not drained until a flush has
+/// ended.
 pub const PENDING_TRANSACTIONS: usize = 64 * SUBMITS_PER_TURN;
 
-/// Bytes of the newest transactions that a member of an ensemble keeps in memory: what a learner that was away for a
-/// moment is sent, and what is not applied yet. 150,000 transactions of 200 bytes.
+/// The bytes of the newest transactions that a member keeps in memory: 150,000 of 200 bytes. They include the
+/// unapplied ones, and are sent to a learner that was briefly disconnected.
 pub(crate) const RECENT_RECORD_BYTES: usize = 32 << 20;
 
-/// Bytes of transactions that a learner buffers while its disk is stalled. Full: it stops reading from its leader, and is
-/// disconnected within syncLimit.
+/// The bytes of transactions that a learner buffers while its disk is stalled. When full, it stops reading
+/// from its leader, and is disconnected within syncLimit.
 pub(crate) const UNWRITTEN_BYTES: usize = 64 << 20;
 
 /// Bytes of log before the newest snapshot that a member reads at startup, so that it can send other servers history older than
 /// that snapshot. Reading them takes about 0.25 s.
-pub const TOLD_LOG_BYTES: u64 = 256 << 20;
+pub const HISTORY_LOG_BYTES: u64 = 256 << 20;
 
-/// Requests of a learner's clients that are on their way to the leader. Full: the lanes are not drained until some of
-/// them are answered.
+/// The requests that a learner has forwarded to its leader. When full, the lanes are not drained until some
+/// are answered.
 pub const FORWARDED_REQUESTS: usize = 65_536;
 
-/// Their bytes, and those of the transactions that a leader has proposed and not applied. Full: as above.
+/// The bytes of a learner's forwarded requests, or of a leader's unapplied proposals. When full, the lanes
+/// are not drained.
 pub(crate) const FORWARDED_BYTES: usize = 8 << 20;
 
-/// Bytes of the requests of all learners that a leader has not ordered yet. Full: long ones are refused with THROTTLEDOP, and at twice as much the link is closed.
+/// The bytes of all learners' requests that a leader has not ordered yet. When full, large requests are
+/// refused with THROTTLEDOP. At twice the limit, the link is closed.
 pub(crate) const LEARNERS_REQUEST_BYTES: usize = 512 << 20;
 
 /// Connections that the kernel may hold before they are accepted. Java's 50 loses connections in a reconnect storm; the
@@ -238,23 +255,25 @@ pub const LISTEN_BACKLOG: i32 = 4096;
 /// the first sockets do not wait for the requests of the last.
 pub const EVENTS_PER_TURN: usize = 256;
 
-/// The same limit while more watchers await an event than one turn notifies. Most requests then come from clients that were just
-/// notified, and each delays the last watcher by a receive and a send.
+/// The socket events in one turn while more watchers await an event than one turn notifies. Most requests
+/// then come from clients that were just notified, and each delays the last watcher by a receive and a send.
 pub const EVENTS_WHILE_TELLING: usize = 128;
 
-/// Learner connections of one server: as many as `zab` leads at once. More: closed as they come.
+/// The learner connections of one server: as many as `zab` can lead. Further ones are closed at once.
 pub const QUORUM_LINKS_MAX: usize = 1024;
 
-/// Servers with which this one has election connections, observers without a number included. More: not answered.
+/// The servers with which this one has election connections, including observers without an id. Further ones
+/// get no reply.
 pub const ELECTION_PEERS_MAX: usize = 1024;
 
-/// Incoming election connections that have not identified themselves yet. More: the oldest is closed.
+/// The incoming election connections that have not identified themselves yet. When full, the oldest is
+/// closed.
 pub const ELECTION_CALLERS_MAX: usize = 64;
 
 /// Connections of other servers accepted in one turn.
 pub const LINK_ACCEPTS_PER_TURN: usize = 64;
 
-/// Connections of other servers that the kernel holds before they are accepted: a whole ensemble that comes at once.
+/// The listen backlog of the ports between servers. It fits a whole ensemble that connects at once.
 pub const LINK_BACKLOG: i32 = 1024;
 
 /// Bytes read from one socket of another server in one turn: a thousand proposals of the usual size, and 10,000 ACKs.
@@ -263,18 +282,18 @@ pub const LINK_READ_BYTES: usize = 256 << 10;
 /// Bytes of memory that a learner connection with nothing to send keeps.
 pub const LINK_IDLE_BYTES: usize = 16 << 10;
 
-/// Bytes of data of one packet between servers, if `jute.maxbuffer` does not allow more: a PING's answer has 12 for each
-/// session that was heard of, and a million of them must fit.
+/// The bytes of one packet between servers, unless `jute.maxbuffer` allows more. The reply to a PING has 12
+/// bytes for each touched session, and a million sessions must fit.
 pub const LINK_PACKET_BYTES: usize = 16 << 20;
 
-/// Bytes of packets that have begun and are not whole yet, of all learners together, or 16 times `jute.maxbuffer` where
-/// that is more: eight learners with the longest packet each. Full: the link with most of them is closed. A learner that is
-/// not served yet has 8 KiB of it at most.
+/// The bytes of all learners' partly received packets, or 16 times `jute.maxbuffer` if that is more: 8
+/// learners with the longest packet each. When full, the link with the most such bytes is closed. A learner
+/// that is not served yet gets at most 8 KiB.
 pub const LINKS_KEPT_BYTES: usize = 128 << 20;
 
-/// Bytes that may wait for one learner besides what is read from files for it: a second of full network at 1 Gbit/s.
-/// Records are shared, so they count once in memory however many learners are behind. Full: the link is closed, and the
-/// learner comes back for what it missed.
+/// The bytes queued for one learner, apart from those streamed from files: 1 s at 1 Gbit/s. The queues share
+/// their records, so a record takes memory only once. When full, the link is closed, and the learner
+/// reconnects and synchronizes.
 pub const LINK_QUEUE_BYTES: usize = 128 << 20;
 
 /// Bytes per read when a thread streams files to a learner.
@@ -287,17 +306,18 @@ pub const HISTORY_PIECE_BYTES: usize = 16 << 10;
 /// less than four seconds. docs/internals/design-decisions.md, "Learners that catch up".
 pub const HISTORY_BYTES_PER_SECOND: u64 = 72 << 20;
 
-/// Such pieces that wait in memory for one learner. Full: its thread waits.
+/// The streamed chunks that wait in memory for one learner. When full, the streaming thread waits.
 pub const STREAM_PIECES: usize = 2;
 
 /// Servers for which a leader keeps queue and acknowledgement metrics, 8 KiB each; further servers get none. Any number of
 /// servers may connect to the quorum port.
 pub const LEARNERS_TIMED: usize = 64;
 
-/// Lookups of names that may hang at once, each on a thread of its own. More: the dial fails and is tried again.
+/// The DNS lookups in progress, each on its own thread. When full, the connection attempt fails and is
+/// retried.
 pub const LOOKUPS_MAX: usize = 64;
 
-/// Addresses that are tried in one dial.
+/// The addresses that one connection attempt tries.
 pub const DIAL_ADDRESSES_MAX: usize = 32;
 
 const _: () = assert!(FRAME_BYTES_MIN < FRAME_BYTES_DEFAULT && FRAME_BYTES_DEFAULT < FRAME_BYTES_MAX);

@@ -1,8 +1,9 @@
 //! `memoryLimit`, and the budgets that follow from it.
 //!
 //! Every large buffer of the pipeline is a fraction of the limit, between a floor and a ceiling. The tree's
-//! share must never shrink, or stored data may not fit. Clients have a pool of buffers.
-//! `crates/runtime/src/memory/` lends them free memory beyond it, and has the marks at which the server acts.
+//! share must never shrink in a later release, or stored data may not fit. Clients have a pool of buffers.
+//! `crates/runtime/src/memory/` lends them further free memory, and has the thresholds at which the server
+//! acts.
 
 use crate::{error::ConfigError, host::cgroup, keys::row::KeyReader, limits};
 use std::{fmt, path::Path};
@@ -21,7 +22,7 @@ pub enum MemoryLimit {
     Cgroup(u64),
     /// The machine's total memory in bytes.
     Machine(u64),
-    /// `memoryLimit=0`, or the system does not say.
+    /// `memoryLimit=0`, or the system reports no size.
     Unlimited,
 }
 
@@ -40,18 +41,20 @@ impl MemoryLimit {
         }
     }
 
-    pub(crate) fn choose(set: &KeyReader, key: &str, system: Self) -> Result<Self, ConfigError> {
-        let Some(text) = set.non_empty(key) else { return Ok(system) };
+    pub(crate) fn choose(reader: &KeyReader, key: &str, system: Self) -> Result<Self, ConfigError> {
+        let Some(text) = reader.non_empty(key) else { return Ok(system) };
         let fix =
             "Write a size such as 512m or 2g, 0 for no limit, or remove the line to use the cgroup's limit.";
         match parse_size(text) {
-            None => Err(set.error(key, format!("{key}={text} is not a size"), fix)),
+            None => Err(reader.error(key, format!("{key}={text} is not a size"), fix)),
             Some(0) => Ok(Self::Unlimited),
-            Some(..LIMIT_BYTES_MIN) => {
-                Err(set.error(key, format!("{key}={text} is less than the 64 MiB that a server needs"), fix))
-            }
+            Some(..LIMIT_BYTES_MIN) => Err(reader.error(
+                key,
+                format!("{key}={text} is less than the 64 MiB that a server needs"),
+                fix,
+            )),
             Some(bytes) if system.bytes().is_some_and(|allowed| allowed < bytes) => {
-                set.warn(
+                reader.warn(
                     key,
                     format!("{key}={text} is more than this process can get; the limit is {system}."),
                 );
@@ -61,7 +64,6 @@ impl MemoryLimit {
         }
     }
 
-    /// The limit in bytes, if there is one.
     pub const fn bytes(self) -> Option<u64> {
         match self {
             Self::Configured(bytes) | Self::Cgroup(bytes) | Self::Machine(bytes) => Some(bytes),
@@ -69,7 +71,6 @@ impl MemoryLimit {
         }
     }
 
-    /// How the limit is divided.
     pub const fn budget(self) -> MemoryBudget {
         match self.bytes() {
             Some(bytes) => MemoryBudget::of(bytes),
@@ -120,17 +121,16 @@ impl MemoryBudget {
     /// and sending.
     pub const CORE_BYTES: usize = 5 << 19;
 
-    /// The parts of a limit of so many bytes.
     pub const fn of(limit_bytes: u64) -> Self {
         Self { limit: limit_bytes }
     }
 
-    /// The limit, if there is one.
     #[inline]
     pub const fn limit_bytes(self) -> Option<u64> {
         if self.limit == u64::MAX { None } else { Some(self.limit) }
     }
 
+    /// The limit divided by `divisor`, but at least `floor_mib` MiB and at most `ceiling` bytes.
     #[inline]
     const fn fraction(self, divisor: u64, floor_mib: u64, ceiling: usize) -> usize {
         let bytes = self.limit / divisor;
@@ -149,7 +149,7 @@ impl MemoryBudget {
         self.fraction(32, 4, 1 << 30)
     }
 
-    /// The requests, replies and socket buffers for which there is always room.
+    /// The memory that is always available for clients' requests, replies and socket buffers.
     #[inline]
     pub const fn pool_bytes(self) -> usize {
         self.fraction(20, 4, 1 << 40)
@@ -166,8 +166,9 @@ impl MemoryBudget {
         self.fraction(32, 2, 256 << 20)
     }
 
-    /// Transactions that a leader has proposed and not applied, or requests that a learner has forwarded. Full: requests stay in
-    /// their lanes. The ceiling takes 130 ms at 500 Mbit/s, which is how long a small write may wait after large ones.
+    /// Transactions that a leader has proposed and not applied, or requests that a learner has forwarded.
+    /// When full, requests stay in their lanes. The ceiling takes 130 ms at 500 Mbit/s, which is how long a
+    /// small write may wait after large ones.
     #[inline]
     pub const fn in_flight_bytes(self) -> usize {
         self.fraction(64, 2, limits::FORWARDED_BYTES)
@@ -179,14 +180,15 @@ impl MemoryBudget {
         self.fraction(32, 4, limits::LINK_QUEUE_BYTES / 2)
     }
 
-    /// The queue at which it admits them again.
+    /// The queue of one learner at which a leader admits writes again.
     #[inline]
     pub const fn link_resume_bytes(self) -> usize {
         self.link_pause_bytes() - self.in_flight_bytes()
     }
 
-    /// The queue at which the link is closed, for a `jute.maxbuffer` of `frame_bytes`. A learner that is waited for never gets there:
-    /// after the pause it is sent what is in flight at most, which the last record may exceed.
+    /// The queue at which the link is closed, for a `jute.maxbuffer` of `frame_bytes`. A learner for which
+    /// the leader pauses never reaches it. After the pause, its queue grows at most by the writes in flight,
+    /// which the last record may exceed.
     #[inline]
     pub const fn link_queue_bytes(self, frame_bytes: u32) -> usize {
         let longest_record = 2 * frame_bytes as usize;
@@ -219,7 +221,8 @@ impl MemoryBudget {
         self.fraction(16, 8, 256 << 20)
     }
 
-    /// The size of the tree at which an observer stops serving. Its limit refuses no write, so the tree can pass its share.
+    /// The size of the tree at which an observer stops serving. An observer's limit refuses no write, so its
+    /// tree can exceed its share.
     #[inline]
     pub const fn observed_tree_bytes(self) -> u64 {
         self.tree_bytes().saturating_add(self.limit / 8)
@@ -291,9 +294,9 @@ mod tests {
     fn chosen(line: &str, system: MemoryLimit) -> Result<(MemoryLimit, usize), String> {
         let (lines, flags) = (properties::parse(line.as_bytes()).unwrap(), JavaFlags::default());
         let settings = Settings::new(None, &lines, &flags);
-        let set = KeyReader::new(&settings);
-        let limit = MemoryLimit::choose(&set, "memoryLimit", system).map_err(|error| error.to_string())?;
-        Ok((limit, set.into_report().warnings.len()))
+        let reader = KeyReader::new(&settings);
+        let limit = MemoryLimit::choose(&reader, "memoryLimit", system).map_err(|error| error.to_string())?;
+        Ok((limit, reader.into_report().warnings.len()))
     }
 
     /// Danger: a size as Java, Docker or Kubernetes write it is misread, and the server is killed or refuses all writes.

@@ -1,4 +1,5 @@
-//! The comparison of two readings of `zoo.cfg` and of the JAAS file, for `zkfast reload`.
+//! Finds what has changed in `zoo.cfg` and in the JAAS file since the running server read them, for `zkfast
+//! reload`.
 
 use crate::{
     Config, JavaFlags,
@@ -45,7 +46,7 @@ impl Config {
             {
                 if warning.typo().is_some() || !needs_restart && warning.kind != WarningKind::Repeat {
                     let what = "a start would warn about a changed line";
-                    return Err(self.reading.settings.place(ConfigError::new(what, &warning.text)));
+                    return Err(self.reading.settings.with_file(ConfigError::new(what, &warning.text)));
                 }
                 warnings.push(warning.text.clone());
             }
@@ -67,10 +68,9 @@ impl Config {
         }
         self.warnings = warnings;
         // The other keys keep their values from the start, so each reload reports them again.
+        let at_start = running.reading.values.clone().into_iter().filter(|(key, _)| !keys::reloads(key));
         self.reading.values.retain(|key, _| keys::reloads(key));
-        self.reading
-            .values
-            .extend(running.reading.values.clone().into_iter().filter(|(key, _)| !keys::reloads(key)));
+        self.reading.values.extend(at_start);
         Ok(changes)
     }
 
@@ -78,7 +78,7 @@ impl Config {
     /// Call it on the configuration of the start, because the keys that name the file and its sections need a
     /// restart.
     ///
-    /// The logins between servers need one too. A member's established links would keep a removed login.
+    /// The logins between servers need a restart too, because established links would keep a removed login.
     ///
     /// # Errors
     /// A section that was usable at the start is broken or gone. The old users stay.
@@ -94,7 +94,7 @@ impl Config {
             new: Some(new.to_owned()),
             needs_restart,
         };
-        let restart = |name: &str| {
+        let section_change = |name: &str| {
             let (old, new) = (old.section(name).ok(), new.section(name));
             let new = if old.is_some() { Some(new?) } else { new.ok() };
             let key = format!("JAAS section {name}");
@@ -105,14 +105,15 @@ impl Config {
             [(&peers.server_section, SaslStage::Offered), (&peers.learner_section, SaslStage::Used)]
         {
             if self.is_distributed() && peers.stage >= stage {
-                changes.extend(restart(name)?);
+                changes.extend(section_change(name)?);
             }
         }
         // Last, because nothing may fail after the users are replaced.
         let replaced = match acceptor {
-            Some(acceptor) => acceptor.replace_users(new.section(&new.server_section)?).map_err(|unfit| {
-                ConfigError::new(unfit.what, unfit.fix).at(new.jaas.as_ref().map(|(path, _)| &**path), None)
-            })?,
+            Some(acceptor) => {
+                let section = new.section(&new.server_section)?;
+                acceptor.replace_users(section).map_err(|unfit| new.section_error(unfit))?
+            }
             None => None,
         };
         match replaced {
@@ -124,7 +125,7 @@ impl Config {
                 };
                 change(format!("JAAS user {name}"), values, false)
             })),
-            None => changes.extend(restart(&new.server_section)?),
+            None => changes.extend(section_change(&new.server_section)?),
         }
         Ok(changes)
     }

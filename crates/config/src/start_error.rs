@@ -1,4 +1,4 @@
-//! Why the server did not start, in words for its operator.
+//! The error with which a start or a command fails: the problem, a fix for the operator, and the exit code.
 
 use std::fmt;
 use std::io;
@@ -15,42 +15,36 @@ pub struct StartError {
     code: u8,
 }
 
-/// Exit codes that Apache's scripts and supervisors know (row O6, `ExitCode`).
-mod code {
-    pub(super) const UNEXPECTED: u8 = 1;
-    pub(super) const CONFIGURATION: u8 = 2;
-    pub(super) const DATA_DIRECTORY: u8 = 3;
-    pub(super) const QUORUM_PORT: u8 = super::EXIT_CODE_OF_PORTS;
-}
+// The exit codes that Apache's scripts and supervisors know (rows O6 and Q17, `ExitCode`).
+const EXIT_CODE_UNEXPECTED: u8 = 1;
+const EXIT_CODE_OF_CONFIGURATION: u8 = 2;
+const EXIT_CODE_OF_DATA_DIRECTORY: u8 = 3;
+/// A port of the ensemble cannot be bound.
+pub const EXIT_CODE_OF_PORTS: u8 = 14;
 
 impl StartError {
     /// `what` is the problem and its cause, without a full stop; `fix` is in whole sentences.
     pub fn new(what: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { what: what.into(), fix: fix.into(), code: code::UNEXPECTED }
+        Self { what: what.into(), fix: fix.into(), code: EXIT_CODE_UNEXPECTED }
     }
 
-    /// The configuration, as a whole, cannot be obeyed.
     pub fn configuration(what: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { code: code::CONFIGURATION, ..Self::new(what, fix) }
+        Self { code: EXIT_CODE_OF_CONFIGURATION, ..Self::new(what, fix) }
     }
 
-    /// A data directory cannot be used.
     pub fn data_directory(what: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { code: code::DATA_DIRECTORY, ..Self::new(what, fix) }
+        Self { code: EXIT_CODE_OF_DATA_DIRECTORY, ..Self::new(what, fix) }
     }
 
-    /// A port for the other servers of the ensemble cannot be bound. `what` names it and says why.
+    /// A port for the other servers of the ensemble cannot be bound. `what` names the port and the cause.
     pub fn quorum_port(what: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { code: code::QUORUM_PORT, ..Self::new(what, fix) }
+        Self { code: EXIT_CODE_OF_PORTS, ..Self::new(what, fix) }
     }
 
-    /// 1 unless Apache has a number of its own for it: 2 for a configuration, 3 for a data directory, 14 for a port of
-    /// the ensemble (row O6).
     pub fn exit_code(&self) -> u8 {
         self.code
     }
 
-    /// The problem and the suggested fix.
     pub fn into_parts(self) -> (String, String) {
         (self.what, self.fix)
     }
@@ -76,7 +70,7 @@ impl StartError {
         )
     }
 
-    /// `address` cannot be listened on. It is for clients, with TLS alone if `is_secure`.
+    /// A client port cannot be bound. `is_secure` is true for `secureClientPort`.
     pub fn listen(address: SocketAddr, is_secure: bool, error: io::Error) -> Self {
         let port = address.port();
         let (port_key, host_key) = match is_secure {
@@ -120,9 +114,6 @@ impl From<ConfigError> for StartError {
         Self::configuration(error.located(), error.fix)
     }
 }
-
-/// Exit code of a server that cannot have a port of its ensemble, as Apache's (Q17, O6).
-pub const EXIT_CODE_OF_PORTS: u8 = 14;
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,7 @@
 //! The version that the server and the tools report (row O74).
 //!
-//! The root package embeds the commit and hands it down with [`set_build`], so that a new commit rebuilds no
-//! other crate.
+//! The root package embeds the commit and passes it to [`set_build`], so that a new commit rebuilds no other
+//! crate.
 
 use crate::calendar::date_time;
 use std::sync::OnceLock;
@@ -17,7 +17,7 @@ pub fn set_build(commit: &str, built_seconds: i64) {
     FULL.get_or_init(|| text(commit, built_seconds));
 }
 
-/// The ZooKeeper release whose protocols, files and commands this is, then zkfast's version and commit.
+/// The ZooKeeper release with which zkfast is compatible, followed by zkfast's version and commit.
 ///
 /// The format is Apache's, because tools read the leading digits (kazoo, Curator), or split at the first `-`
 /// and at `, built on ` (`zkServer.sh version`, monitoring plug-ins).

@@ -1,12 +1,12 @@
 //! The files that a reconfig writes, under Apache's names and in its format (Q66).
 //!
-//! | step | file | after a crash here |
+//! | Step | File that is written | State after a crash at this step |
 //! |---|---|---|
-//! | proposed | `zoo.cfg.dynamic.next`, with its version | the log decides |
-//! | committed, 1 | `zoo.cfg.dynamic.<version>` | nothing refers to it |
-//! | 2, the first time | `zoo.cfg.bak`, a copy of `zoo.cfg` | the same |
-//! | 3 | `zoo.cfg` without member lines, and with `dynamicConfigFile=` as its last line | done |
-//! | 4 | `.next` is removed | it is not newer than the dynamic file, and ignored |
+//! | proposed | `zoo.cfg.dynamic.next`, with its version | The transaction log decides. |
+//! | committed: 1 | `zoo.cfg.dynamic.<version>` | The new file is unused. |
+//! | 2 | `zoo.cfg.bak`, a copy of `zoo.cfg` (first reconfig only) | The new files are unused. |
+//! | 3 | `zoo.cfg`, without member lines, and ending in `dynamicConfigFile=` | The change is complete. |
+//! | 4 | `.next` is removed | A leftover `.next` is not newer than the dynamic file, and is ignored. |
 //!
 //! Each file is written under a temporary name and renamed. If the files are older than the data at startup, the steps are
 //! repeated. Unlike Apache's, the rewritten `zoo.cfg` keeps its comments, its order and its permissions.
@@ -29,7 +29,8 @@ pub struct MemberFiles {
 }
 
 /// The lines of a dynamic file in Apache's order, without a newline at the end.
-fn sorted_lines(text: &str, has_version: bool) -> String {
+fn sorted_lines(ensemble: &Ensemble, has_version: bool) -> String {
+    let text = ensemble.to_string();
     let mut lines: Vec<&str> =
         text.lines().filter(|line| has_version || !line.starts_with("version=")).collect();
     lines.sort_unstable();
@@ -57,101 +58,98 @@ impl MemberFiles {
         let beside = fs::read_dir(self.zoo_cfg.parent()?).ok()?.flatten().map(|entry| entry.path());
         let mut dynamic: Vec<_> = beside.filter_map(|path| Some((version(&path)?, path))).collect();
         dynamic.sort_unstable();
-        let newest_first = [self.zoo_cfg.with_added_extension("dynamic.next")]
-            .into_iter()
-            .chain(dynamic.into_iter().rev().map(|(_, path)| path));
+        let sibling = |extension| self.zoo_cfg.with_added_extension(extension);
+        let newest_first = dynamic.into_iter().rev().map(|(_, path)| path);
+        let files = [sibling("dynamic.next")].into_iter().chain(newest_first);
         let key = format!("server.{}", self.me);
-        newest_first
-            .chain([self.zoo_cfg.with_added_extension("dynamic"), self.zoo_cfg.with_added_extension("bak")])
-            .find_map(|path| {
-                let lines = properties::parse(&fs::read(path).ok()?).ok()?;
-                let value = &lines.iter().rfind(|line| line.key == key)?.value;
-                Member::parse(self.me, value).ok()
-            })
+        files.chain([sibling("dynamic"), sibling("bak")]).find_map(|path| {
+            let lines = properties::parse(&fs::read(path).ok()?).ok()?;
+            Member::parse(self.me, &lines.iter().rfind(|line| line.key == key)?.value).ok()
+        })
     }
 
-    /// Writes `.next`, or removes it.
-    ///
-    /// # Errors
-    /// The I/O error, with the file name.
+    /// Writes the `pending` configuration to `.next`, or removes that file.
     pub fn write_next(&self, pending: Option<&Ensemble>) -> io::Result<()> {
         let path = self.zoo_cfg.with_added_extension("dynamic.next");
         match pending {
-            Some(pending) => self.replace(&path, sorted_lines(&pending.to_string(), true).as_bytes()),
-            None if path.exists() => fs::remove_file(&path).map_err(named(&path)),
+            Some(pending) => self.replace(&path, sorted_lines(pending, true).as_bytes()),
+            None if path.exists() => fs::remove_file(&path).map_err(error_at(&path)),
             None => Ok(()),
         }
     }
 
-    /// Writes the dynamic file of this version, and makes `zoo.cfg` name it. `old_client` is the client address in this server's
-    /// line before the change: if the new line has no port for clients, it moves to `zoo.cfg`, so that the server can start again.
+    /// Writes the dynamic file of this version, and makes `zoo.cfg` name it. `old_client` is the client
+    /// address in this server's line before the change. If the new line has no client port, that address
+    /// moves to `zoo.cfg`, so that the server can start again.
     ///
     /// # Errors
     /// The I/O error, with the file name. The files then still describe an older version.
     pub fn write_dynamic(&self, committed: &Ensemble, old_client: Option<&HostPort>) -> io::Result<()> {
-        let original = fs::read(&self.zoo_cfg).map_err(named(&self.zoo_cfg))?;
+        let original = fs::read(&self.zoo_cfg).map_err(error_at(&self.zoo_cfg))?;
         let dynamic = self.zoo_cfg.with_added_extension(format!("dynamic.{:x}", committed.version));
-        self.replace(&dynamic, sorted_lines(&committed.to_string(), false).as_bytes())?;
+        self.replace(&dynamic, sorted_lines(committed, false).as_bytes())?;
 
         let own = committed.member(self.me);
         let has_client_port = own.is_some_and(|own| own.client.is_some());
         let moved = old_client.filter(|_| own.is_some_and(|own| !own.has_client_port()));
-        let mut is_first = true;
-        let mut rest = properties::without(&original, |key| {
-            is_first &= key != "dynamicConfigFile";
+        let mut is_first_reconfig = true;
+        let mut kept_lines = properties::without(&original, |key| {
+            is_first_reconfig &= key != "dynamicConfigFile";
             is_member_key(key)
                 || matches!(key, "dynamicConfigFile" | "peerType")
                 || (has_client_port || moved.is_some()) && matches!(key, "clientPort" | "clientPortAddress")
         });
         if let Some(HostPort { host, port }) = moved {
             let host = properties::escaped(host);
-            rest.extend(format!("clientPort={port}\nclientPortAddress={host}\n").bytes());
+            kept_lines.extend(format!("clientPort={port}\nclientPortAddress={host}\n").bytes());
         }
-        if is_first {
+        if is_first_reconfig {
             let backup = self.zoo_cfg.with_added_extension("bak");
             // Apache overwrites this file, but operators give their own copies the same name.
             if backup.exists() && !fs::read(&backup).is_ok_and(|older| older == original) {
                 let aside = backup.with_added_extension(format!("before-{:x}", committed.version));
-                fs::rename(&backup, aside).map_err(named(&backup))?;
+                fs::rename(&backup, aside).map_err(error_at(&backup))?;
             }
             self.replace(&backup, &original)?;
         }
-        let not_text = || named(&dynamic)(io::Error::other("its name is not UTF-8"));
+        let not_text = || error_at(&dynamic)(io::Error::other("its name is not UTF-8"));
         let pointer =
             format!("dynamicConfigFile={}\n", properties::escaped(dynamic.to_str().ok_or_else(not_text)?));
-        self.write_zoo_cfg(&[&rest, pointer.as_bytes()].concat())
+        self.write_zoo_cfg(&[&kept_lines, pointer.as_bytes()].concat())
     }
 
     /// Replaces `zoo.cfg`; durable on return.
     pub fn write_zoo_cfg(&self, content: &[u8]) -> io::Result<()> {
         // Preserve a symlink, such as one into /etc/alternatives.
-        let target = fs::canonicalize(&self.zoo_cfg).map_err(named(&self.zoo_cfg))?;
+        let target = fs::canonicalize(&self.zoo_cfg).map_err(error_at(&self.zoo_cfg))?;
         self.replace(&target, content)
     }
 
-    /// Durable on return. The file gets the owner and the permissions of `zoo.cfg`, which may hold passwords.
+    /// Replaces the file at `path`, which is durable on return. It gets the owner and the permissions of
+    /// `zoo.cfg`, because it may hold passwords.
     pub fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let temporary = path.with_added_extension("tmp");
         let write = || {
-            let like = fs::metadata(&self.zoo_cfg)?;
+            let template = fs::metadata(&self.zoo_cfg)?;
             let _ = fs::remove_file(&temporary);
             let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
             // Only root may change a file's owner.
-            let _ = fchown(&file, Some(like.uid()), Some(like.gid()))
-                .or_else(|_| fchown(&file, None, Some(like.gid())));
-            file_system::set_mode(&file, like.permissions())?;
+            let _ = fchown(&file, Some(template.uid()), Some(template.gid()))
+                .or_else(|_| fchown(&file, None, Some(template.gid())));
+            file_system::set_mode(&file, template.permissions())?;
             file.write_all(content)?;
             file.sync_all()?;
             fs::rename(&temporary, path)?;
             file_system::sync_names(&path.with_file_name(""))
         };
-        write().inspect_err(|_: &io::Error| drop(fs::remove_file(&temporary))).map_err(named(path))
+        write().inspect_err(|_: &io::Error| drop(fs::remove_file(&temporary))).map_err(error_at(path))
     }
 }
 
-/// Lets a server start whose dynamic file no longer lists it: a reconfig that adds it again may be pending, and need its vote. It
-/// starts like a joining server, with an unversioned configuration in which it does not vote.
-pub(crate) fn keep_removed_server(cfg: &mut Config, set: &KeyReader, zoo_cfg: &Path) {
+/// Lets a server start although its dynamic file no longer lists it. A pending reconfig may add the server
+/// again, and need its vote. The server starts like a joining one, as an observer in a configuration without
+/// a version.
+pub(crate) fn keep_removed_server(cfg: &mut Config, reader: &KeyReader, zoo_cfg: &Path) {
     let is_reconfigured = cfg.member.reconfig_enabled && cfg.is_distributed() && cfg.ensemble.version != 0;
     let Some(me) = cfg.server_id.filter(|me| is_reconfigured && cfg.ensemble.member(*me).is_none()) else {
         return;
@@ -159,7 +157,7 @@ pub(crate) fn keep_removed_server(cfg: &mut Config, set: &KeyReader, zoo_cfg: &P
     let Some(own) = MemberFiles::new(zoo_cfg, me).last_own_line() else {
         return;
     };
-    set.warn(None, format!(
+    reader.warn(None, format!(
         "a reconfig has removed this server, {me}. It starts with its last server line, and follows the leader without a vote. No \
          data is affected. Add it again with 'zkfast members add', or stop it."
     ));
@@ -167,7 +165,7 @@ pub(crate) fn keep_removed_server(cfg: &mut Config, set: &KeyReader, zoo_cfg: &P
     cfg.ensemble.insert(Member { observer: true, ..own });
 }
 
-fn named(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+fn error_at(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
@@ -184,7 +182,7 @@ mod tests {
         Ensemble::parse(LINES).unwrap().with_version(version)
     }
 
-    /// Q66. Danger: a zoo.cfg as people save it cannot be read after the rewrite, loses a key, or becomes readable for all.
+    /// Q66. Danger: after the rewrite, a hand-edited zoo.cfg is invalid, lacks a key, or is world-readable.
     #[test]
     fn written_files_match_apache_and_can_be_loaded() {
         let text = "# mine\r\ndataDir=/d\r\nserver.1=a:1:\\\r\n  2\r\nserver.2 b:1:2\r\npeerType=participant\r\nclientPort=3\r\n\

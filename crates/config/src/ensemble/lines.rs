@@ -1,6 +1,6 @@
 //! Reads the member lines at a start: from `zoo.cfg`, or from the dynamic file that it names (row Q67).
 
-use super::{is_member_key, settle, shared_address, take, weightless_outsiders};
+use super::{add_line, is_member_key, non_voters_in_groups, shared_address, validate};
 use crate::{
     error::ConfigError,
     keys::{member, row::KeyReader},
@@ -11,57 +11,58 @@ use std::{collections::BTreeMap, fs, path::Path};
 use zkfast_wire::{Ensemble, ensemble::secure_port};
 
 /// The members that this server starts with. Harmless mistakes become warnings.
-pub(crate) fn read(set: &KeyReader) -> Result<Ensemble, ConfigError> {
+pub(crate) fn read(reader: &KeyReader) -> Result<Ensemble, ConfigError> {
     let (standalone_enabled, multi_address) =
-        (set.get(member::STANDALONE), set.is_true(member::MULTI_ADDRESS.name));
+        (reader.get(member::STANDALONE), reader.is_true(member::MULTI_ADDRESS.name));
     let as_line = |setting: &Setting| match setting.origin {
         Origin::Line(line) if is_member_key(&setting.key) => {
             Some(Property { key: setting.key.clone(), value: setting.value.clone(), line })
         }
         Origin::Line(_) | Origin::Flag { .. } => None,
     };
-    let mut lines: Vec<Property> = set.all().filter_map(as_line).collect();
+    let mut lines: Vec<Property> = reader.all().filter_map(as_line).collect();
     lines.sort_by_key(|property| property.line);
-    let dynamic = set.get(member::DYNAMIC_FILE);
+    let dynamic = reader.get(member::DYNAMIC_FILE);
     let mut members = Ensemble::default();
     if let Some(dynamic) = &dynamic {
         let suffix = dynamic.rsplit_once('.').map_or("", |(_, suffix)| suffix);
         members.version = i64::from_str_radix(suffix, 16).unwrap_or(0);
         if let Some(Property { key, .. }) = lines.first() {
             let fix = "Remove the server, group and weight lines from zoo.cfg.";
-            // A file with a version has members that the ensemble has agreed on. Otherwise either list may be the wrong one.
+            // The ensemble has agreed on the members in a file with a version. Without a version, either of
+            // the two lists may be the wrong one.
             if members.version == 0 {
-                return Err(set.error(
+                return Err(reader.error(
                     key,
                     format!("{key} is set together with dynamicConfigFile"),
                     "Move the server, group and weight lines into the dynamic file.",
                 ));
             }
-            set.warn(&**key, format!("{key} has no effect: the members are those of {dynamic}. {fix}"));
+            reader.warn(&**key, format!("{key} has no effect: the members are those of {dynamic}. {fix}"));
         }
-        lines = dynamic_lines(set, dynamic)?;
+        lines = dynamic_lines(reader, dynamic)?;
     }
     for Property { key, value, line } in &lines {
-        take(&mut members, key, value, multi_address).map_err(|error| match &dynamic {
+        add_line(&mut members, key, value, multi_address).map_err(|error| match &dynamic {
             Some(dynamic) => error.at(Some(Path::new(dynamic)), Some(*line)),
-            None => set.blame(key, error),
+            None => reader.at_key(key, error),
         })?;
         if let Err(reason) = secure_port(value) {
-            set.warn(
+            reader.warn(
                 &**key,
                 format!("{key} opens no TLS port: {reason}. Correct the part after its second ';'."),
             );
         }
     }
-    settle(&mut members, standalone_enabled).map_err(|error| set.place(error))?;
+    validate(&mut members, standalone_enabled).map_err(|error| reader.with_file(error))?;
     if let Some((first, clash)) = shared_address(&members) {
         let fix = "Give each server a host or a port of its own.";
-        set.warn(&*format!("server.{first}"), format!("{clash}, so one of them cannot be reached. {fix}"));
+        reader.warn(&*format!("server.{first}"), format!("{clash}, so one of them cannot be reached. {fix}"));
     }
-    // They have no effect here, but Apache's members could not parse them in this server's votes.
-    for id in weightless_outsiders(&members) {
+    // Such servers have no effect here, but Apache's members could not parse this server's votes with them.
+    for id in non_voters_in_groups(&members) {
         members.groups.remove(&id);
-        set.warn(
+        reader.warn(
             None,
             format!(
                 "server {id} is in a group but does not vote; it is left out. Remove it from the group line."
@@ -71,11 +72,12 @@ pub(crate) fn read(set: &KeyReader) -> Result<Ensemble, ConfigError> {
     Ok(members)
 }
 
-/// The member lines of a dynamic file. Of those with one key the last counts, as in Apache: container scripts append their own.
-fn dynamic_lines(set: &KeyReader, dynamic: &str) -> Result<Vec<Property>, ConfigError> {
+/// The member lines of a dynamic file. If a key is repeated, its last line counts, as in Apache, because
+/// container scripts append lines.
+fn dynamic_lines(reader: &KeyReader, dynamic: &str) -> Result<Vec<Property>, ConfigError> {
     let path = Path::new(dynamic);
     let bytes = fs::read(path).map_err(|error| {
-        set.error(
+        reader.error(
             member::DYNAMIC_FILE.name,
             format!("cannot read the dynamic configuration file {dynamic}: {error}"),
             if is_misread(dynamic) {
@@ -93,16 +95,16 @@ fn dynamic_lines(set: &KeyReader, dynamic: &str) -> Result<Vec<Property>, Config
     for property in properties {
         let Property { key, value, line } = property.clone();
         if key == "version" {
-            set.warn(None, format!(
+            reader.warn(None, format!(
                 "{dynamic}:{line}: version has no effect: the version is the end of the file's name. Remove the line."
             ));
         } else if !is_member_key(&key) {
-            // It may be a misspelt server, or a key that is meant to protect this one.
+            // The key may be a misspelt server line, or may be meant to protect this server.
             let what = format!("{key} does not belong into a dynamic file");
             let fix = "Only server, group and weight lines do. Move other keys to zoo.cfg.";
             return Err(ConfigError::new(what, fix).at(Some(path), Some(line)));
         } else if let Some(old) = by_key.insert(key.clone(), property).filter(|old| old.value != value) {
-            set.warn(None, format!(
+            reader.warn(None, format!(
                 "{dynamic}: {key} is set on line {} to '{}' and on line {line} to '{value}'; the last one counts.",
                 old.line, old.value
             ));

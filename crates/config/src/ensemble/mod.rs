@@ -1,5 +1,5 @@
-//! The servers of an ensemble in `zoo.cfg` (rows Q1-Q7): which lines belong together, and the settings of one
-//! member. `zkfast_wire` parses the lines.
+//! Validates the member lines of `zoo.cfg`, which are the keys `server.N`, `group.N` and `weight.N` (rows
+//! Q1-Q7). `zkfast_wire` parses a single line, and this module checks that the lines fit together.
 
 use std::collections::BTreeMap;
 
@@ -26,23 +26,20 @@ const LINE_FORMS: &str = "Write server.<id>=<host>:<quorum port>:<election port>
 pub struct EnsembleSettings {
     /// `myid`: a key of `addresses`, and a member of `ensemble`.
     pub me: ServerId,
-    /// All members and the quorum rules.
     pub ensemble: Ensemble,
     /// Where each server listens for its peers, `me` included; at least one address each.
     pub addresses: BTreeMap<ServerId, Vec<PeerAddress>>,
-    /// The keys that only members need.
     pub keys: MemberKeys,
 }
 
-/// Whether [`take`] reads `key`.
 pub fn is_member_key(key: &str) -> bool {
     [member::SERVERS, member::GROUPS, member::WEIGHTS]
         .iter()
         .any(|row| key.starts_with(row.name.trim_end_matches('*')))
 }
 
-/// Takes one member line; a server replaces an earlier one with its id. `key` must satisfy [`is_member_key`].
-pub(crate) fn take(
+/// Adds one member line. A server replaces an earlier one with its id. `key` must satisfy [`is_member_key`].
+pub(crate) fn add_line(
     ensemble: &mut Ensemble,
     key: &str,
     value: &str,
@@ -53,8 +50,8 @@ pub(crate) fn take(
     ensemble
         .take(key, value)
         .map_err(|reason| ConfigError::new(format!("{key}={value}: {reason}"), LINE_FORMS))?;
-    let is_crowded = |member: &Member| Some(member.id) == id && member.addresses.len() > 1;
-    if !multi_address && ensemble.members.iter().any(is_crowded) {
+    let has_several_addresses = |member: &Member| Some(member.id) == id && member.addresses.len() > 1;
+    if !multi_address && ensemble.members.iter().any(has_several_addresses) {
         return Err(ConfigError::new(
             format!("{key}={value}: several addresses, but multiAddress.enabled is not true"),
             "Set multiAddress.enabled=true on every server of the ensemble, or write one address.",
@@ -64,7 +61,7 @@ pub(crate) fn take(
 }
 
 /// Checks the relations between lines, once all are read, and fills in the weights of voters in groups.
-pub(crate) fn settle(ensemble: &mut Ensemble, standalone_enabled: bool) -> Result<(), ConfigError> {
+pub(crate) fn validate(ensemble: &mut Ensemble, standalone_enabled: bool) -> Result<(), ConfigError> {
     let voters: Vec<ServerId> = ensemble.voters().map(|member| member.id).collect();
     let observers = ensemble.members.len() - voters.len();
     if voters.is_empty() && !standalone_enabled {
@@ -80,9 +77,9 @@ pub(crate) fn settle(ensemble: &mut Ensemble, standalone_enabled: bool) -> Resul
         ));
     }
     if ensemble.is_hierarchical() {
-        if let Some(lost) = voters.iter().find(|id| !ensemble.groups.contains_key(id)) {
+        if let Some(ungrouped) = voters.iter().find(|id| !ensemble.groups.contains_key(id)) {
             return Err(ConfigError::new(
-                format!("server.{lost} votes but is in no group"),
+                format!("server.{ungrouped} votes but is in no group"),
                 "With group or weight lines, name every voter in exactly one group.<id> line.",
             ));
         }
@@ -106,8 +103,9 @@ pub(crate) fn settle(ensemble: &mut Ensemble, standalone_enabled: bool) -> Resul
     Ok(())
 }
 
-/// The servers in a group of a [settled](settle) ensemble that neither vote nor have a weight. Apache's parser fails on them.
-fn weightless_outsiders(ensemble: &Ensemble) -> Vec<ServerId> {
+/// The servers that are in a group, but neither vote nor have a weight. Apache's parser fails on them. Call
+/// it after [`validate`].
+fn non_voters_in_groups(ensemble: &Ensemble) -> Vec<ServerId> {
     ensemble.groups.keys().filter(|id| !ensemble.weights.contains_key(id)).copied().collect()
 }
 
@@ -116,7 +114,7 @@ fn peer_ports(member: &Member) -> impl Iterator<Item = (&PeerAddress, u16)> {
     member.addresses.iter().flat_map(|peer| [(peer, peer.quorum_port), (peer, peer.election_port)])
 }
 
-/// Describes two servers that name one host and port, which at most one of them can have. Returns the first of them too.
+/// Finds two servers with the same host and port. Returns the id of the first, and a message.
 fn shared_address(ensemble: &Ensemble) -> Option<(ServerId, String)> {
     let mut owners = BTreeMap::new();
     for member in &ensemble.members {
@@ -149,9 +147,9 @@ mod tests {
     fn ensemble(lines: &[(&str, &str)]) -> Result<Ensemble, ConfigError> {
         let mut ensemble = Ensemble::default();
         for (key, value) in lines {
-            take(&mut ensemble, key, value, false)?;
+            add_line(&mut ensemble, key, value, false)?;
         }
-        settle(&mut ensemble, true).map(|()| ensemble)
+        validate(&mut ensemble, true).map(|()| ensemble)
     }
 
     #[test]
@@ -193,7 +191,8 @@ mod tests {
         let notice = |count: u16| {
             let mut ensemble = Ensemble::default();
             for id in 1..=count {
-                take(&mut ensemble, &format!("server.{id}"), &format!("h{id}:1:2"), false).expect("a line");
+                add_line(&mut ensemble, &format!("server.{id}"), &format!("h{id}:1:2"), false)
+                    .expect("a line");
             }
             size_notice(&ensemble)
         };

@@ -7,7 +7,7 @@ use crate::zoo_cfg::is_any;
 /// One listening socket of a server.
 struct PortUse {
     purpose: &'static str,
-    /// In one spelling; `None` for all addresses.
+    /// The host in canonical form; `None` for the wildcard address.
     host: Option<String>,
     port: u16,
 }
@@ -18,7 +18,7 @@ impl PortUse {
         Self { purpose, host: (!is_any(host)).then(|| address.canonical_host()), port }
     }
 
-    fn excludes(&self, other: &Self) -> bool {
+    fn conflicts_with(&self, other: &Self) -> bool {
         // For port 0, the system chooses a free port.
         self.port == other.port
             && self.port != 0
@@ -43,7 +43,7 @@ pub fn repeated_port(line: &Member) -> Option<String> {
         listeners.extend(address.as_ref().map(|address| PortUse::new(purpose, &address.host, address.port)));
     }
     listeners.iter().enumerate().find_map(|(index, second)| {
-        let first = listeners[..index].iter().find(|first| first.excludes(second))?;
+        let first = listeners[..index].iter().find(|first| first.conflicts_with(second))?;
         Some(format!(
             "uses port {} twice, as its {} port and its {} port",
             second.port, first.purpose, second.purpose

@@ -5,14 +5,14 @@
 //! therefore rejected even where Apache does not check: on loopback, and in a full member list.
 
 use super::{
-    Ensemble, HostPort, Member, peer_ports, ports::repeated_port, settle, shared_address, take,
-    weightless_outsiders,
+    Ensemble, HostPort, Member, add_line, non_voters_in_groups, peer_ports, ports::repeated_port,
+    shared_address, validate,
 };
 use crate::{
     sources::properties,
     zoo_cfg::{is_any, literal},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use zkfast_wire::{ErrorCode, ServerId, ensemble::secure_port, request::ReconfigRequest};
 use zkfast_zab::Quorum;
 
@@ -25,11 +25,9 @@ const TEXT_BYTES_MAX: usize = 128 << 10;
 pub struct ReconfigRules {
     /// `standaloneEnabled`: a single voter would start as a standalone server.
     pub standalone_enabled: bool,
-    /// `multiAddress.enabled`.
     pub multi_address: bool,
 }
 
-/// Why a reconfig is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReconfigRefusal {
     /// For the client.
@@ -38,17 +36,17 @@ pub struct ReconfigRefusal {
     pub reason: String,
 }
 
-fn bad(reason: impl Into<String>) -> ReconfigRefusal {
+fn bad_arguments(reason: impl Into<String>) -> ReconfigRefusal {
     ReconfigRefusal { code: ErrorCode::BAD_ARGUMENTS, reason: reason.into() }
 }
 
-/// Apache does not catch the exception for a non-numeric id, so the error code is that of an undecodable request.
+/// Apache does not catch its parser's exceptions, so the error code is that of an undecodable request.
+fn parser_failure(reason: String) -> ReconfigRefusal {
+    ReconfigRefusal { code: ErrorCode::MARSHALLING_ERROR, reason }
+}
+
 fn server_id(text: &str) -> Result<ServerId, ReconfigRefusal> {
-    let refusal = |_| ReconfigRefusal {
-        code: ErrorCode::MARSHALLING_ERROR,
-        reason: format!("'{text}' is not a server id"),
-    };
-    text.parse().map(ServerId).map_err(refusal)
+    text.parse().map(ServerId).map_err(|_| parser_failure(format!("'{text}' is not a server id")))
 }
 
 fn items(list: Option<&str>, separator: char) -> impl Iterator<Item = &str> {
@@ -57,30 +55,24 @@ fn items(list: Option<&str>, separator: char) -> impl Iterator<Item = &str> {
 
 impl ReconfigRules {
     /// The configuration after applying `request` to `current`, without a version.
-    ///
-    /// # Errors
-    /// A list that cannot be read, or members that could not run.
     pub fn apply(
         self,
         current: &Ensemble,
         request: &ReconfigRequest<'_>,
     ) -> Result<Ensemble, ReconfigRefusal> {
-        let too_long = || bad(format!("a configuration has at most {TEXT_BYTES_MAX} bytes"));
-        if [&request.joining, &request.leaving, &request.members]
-            .into_iter()
-            .flatten()
-            .any(|list| list.len() > TEXT_BYTES_MAX)
-        {
+        let too_long = || bad_arguments(format!("a configuration has at most {TEXT_BYTES_MAX} bytes"));
+        let lists = [&request.joining, &request.leaving, &request.members];
+        if lists.into_iter().flatten().any(|list| list.len() > TEXT_BYTES_MAX) {
             return Err(too_long());
         }
         let mut next = match &request.members {
             Some(members) => self.replace(members)?,
             None => self.amend(current, request)?,
         };
-        let (voters, least) = (next.voters().count(), if self.standalone_enabled { 2 } else { 1 });
-        if voters < least {
-            return Err(bad(format!(
-                "it leaves {voters} voters; with standaloneEnabled={} the least is {least}",
+        let (voters, voters_min) = (next.voters().count(), if self.standalone_enabled { 2 } else { 1 });
+        if voters < voters_min {
+            return Err(bad_arguments(format!(
+                "it leaves {voters} voters; with standaloneEnabled={} the least is {voters_min}",
                 self.standalone_enabled
             )));
         }
@@ -88,58 +80,53 @@ impl ReconfigRules {
             !host.is_empty()
                 && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:%".contains(&byte))
         };
-        if let Some(odd) = next.members.iter().flat_map(addresses).find(|address| !is_host(&address.host)) {
-            return Err(bad(format!("'{}' is no host name or address", odd.host)));
+        if let Some(bad) = next.members.iter().flat_map(addresses).find(|address| !is_host(&address.host)) {
+            return Err(bad_arguments(format!("'{}' is no host name or address", bad.host)));
         }
         if let Some(id) = unreachable_member(&next) {
-            return Err(bad(format!(
+            return Err(bad_arguments(format!(
                 "the host of server.{id} is a wildcard, at which other hosts cannot reach it"
             )));
         }
-        settle(&mut next, self.standalone_enabled).map_err(|error| bad(error.what))?;
-        if let Some(id) = weightless_outsiders(&next).first() {
-            // Apache's leader fails in its parser, as for an id that is no number.
-            return Err(ReconfigRefusal {
-                code: ErrorCode::MARSHALLING_ERROR,
-                reason: format!(
-                    "server {id} is in a group but does not vote, which Apache's members cannot read"
-                ),
-            });
+        validate(&mut next, self.standalone_enabled).map_err(|error| bad_arguments(error.what))?;
+        if let Some(id) = non_voters_in_groups(&next).first() {
+            return Err(parser_failure(format!(
+                "server {id} is in a group but does not vote, which Apache's members cannot read"
+            )));
         }
         if let Some((_, clash)) = shared_address(&next) {
-            return Err(bad(clash));
+            return Err(bad_arguments(clash));
         }
         if let Some(member) = next.members.iter().find(|member| repeats_an_address(member)) {
-            return Err(bad(format!("server.{} names an address twice", member.id)));
+            return Err(bad_arguments(format!("server.{} names an address twice", member.id)));
         }
         if let Some(clash) = changed_line_with_repeated_port(current, &next) {
-            return Err(bad(clash));
+            return Err(bad_arguments(clash));
         }
-        Quorum::new(&next).map_err(|error| bad(error.to_string()))?;
+        Quorum::new(&next).map_err(|error| bad_arguments(error.to_string()))?;
         if next.to_string().len() > TEXT_BYTES_MAX {
             return Err(too_long());
         }
         Ok(next)
     }
 
-    fn take(self, next: &mut Ensemble, key: &str, value: &str) -> Result<(), ReconfigRefusal> {
-        secure_port(value).map_err(bad)?;
-        take(next, key, value, self.multi_address).map_err(|error| bad(error.what))
+    fn add_line(self, next: &mut Ensemble, key: &str, value: &str) -> Result<(), ReconfigRefusal> {
+        secure_port(value).map_err(bad_arguments)?;
+        add_line(next, key, value, self.multi_address).map_err(|error| bad_arguments(error.what))
     }
 
-    /// The full list: the lines of a dynamic file, with commas or newlines between them.
+    /// Parses a full list of members: the lines of a dynamic file, separated by commas or newlines.
     fn replace(self, members: &str) -> Result<Ensemble, ReconfigRefusal> {
         let lines = properties::parse(members.replace(',', "\n").as_bytes())
-            .map_err(|_| bad("\\u without four digits"))?;
+            .map_err(|_| bad_arguments("\\u without four digits"))?;
         // If a key is repeated, the last value wins.
-        let lines: std::collections::BTreeMap<_, _> =
-            lines.into_iter().map(|line| (line.key, line.value)).collect();
+        let lines: BTreeMap<_, _> = lines.into_iter().map(|line| (line.key, line.value)).collect();
         let mut next = Ensemble::default();
         for (key, value) in lines.iter().filter(|(key, _)| *key != "version") {
             if let Some(id) = key.strip_prefix("server.") {
                 server_id(id)?;
             }
-            self.take(&mut next, key, value)?;
+            self.add_line(&mut next, key, value)?;
         }
         Ok(next)
     }
@@ -148,7 +135,7 @@ impl ReconfigRules {
     /// id.
     fn amend(self, current: &Ensemble, request: &ReconfigRequest<'_>) -> Result<Ensemble, ReconfigRefusal> {
         if current.is_hierarchical() {
-            return Err(bad("an ensemble with groups can only be given a full list"));
+            return Err(bad_arguments("an ensemble with groups can only be given a full list"));
         }
         let mut next = current.clone().with_version(0);
         for leaving in items(request.leaving.as_deref(), ',') {
@@ -157,20 +144,20 @@ impl ReconfigRules {
         }
         for joining in items(request.joining.as_deref(), ',') {
             let [key, value] = items(Some(joining), '=').collect::<Vec<_>>()[..] else {
-                return Err(bad(format!(
+                return Err(bad_arguments(format!(
                     "'{joining}' is not server.<id>=<host>:<port>:<port>;<client port>"
                 )));
             };
             let id = server_id(key.rsplit('.').next().unwrap_or(key))?;
-            self.take(&mut next, &format!("server.{id}"), value)?;
+            self.add_line(&mut next, &format!("server.{id}"), value)?;
             let joined = next.member(id).expect("just taken");
             if !joined.has_client_port() {
-                return Err(bad(format!("'{joining}' has no client port")));
+                return Err(bad_arguments(format!("'{joining}' has no client port")));
             }
             if let Some(other) =
                 next.members.iter().find(|other| other.id != id && share_an_address(joined, other))
             {
-                return Err(bad(format!("server.{id} has an address of server.{}", other.id)));
+                return Err(bad_arguments(format!("server.{id} has an address of server.{}", other.id)));
             }
         }
         Ok(next)
@@ -188,8 +175,8 @@ fn repeats_an_address(member: &Member) -> bool {
     peer_ports(member).any(|(address, port)| !seen.insert((address.canonical_host(), port)))
 }
 
-/// Describes a new or changed line with which its server could not start. Such a line that is already
-/// committed must not block other changes.
+/// Describes a new or changed line that repeats a port, so that its server could not start. Unchanged lines
+/// are skipped, because they must not block other changes.
 pub fn changed_line_with_repeated_port(current: &Ensemble, next: &Ensemble) -> Option<String> {
     let mut changed = next.members.iter().filter(|line| current.member(line.id) != Some(line));
     changed.find_map(|line| Some(format!("server {} {}", line.id, repeated_port(line)?)))
@@ -224,7 +211,7 @@ mod tests {
 
     const THREE: &str = "server.1=a:1:2;3\nserver.2=b:1:2;b:3\nserver.3=c:1:2;3\nversion=5";
 
-    /// The roles of the servers by id, or the code.
+    /// The resulting servers, such as `1p2o` for participant 1 and observer 2, or else the error code.
     fn outcome(rules: ReconfigRules, current: &str, [joining, leaving, members]: [&str; 3]) -> String {
         let list = |text: &str| (!text.is_empty()).then(|| text.to_owned().into());
         let request = ReconfigRequest {
@@ -262,7 +249,8 @@ mod tests {
         }
     }
 
-    /// Q62, Q64. Danger: a request that Apache takes is refused, or one is taken whose files no server can start with.
+    /// Q62, Q64. Danger: a request that Apache accepts is refused, or an accepted request results in files
+    /// with which no server can start.
     #[test]
     fn requests_have_apaches_outcomes() {
         let rules = ReconfigRules { standalone_enabled: true, multi_address: false };

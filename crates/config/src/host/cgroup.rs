@@ -1,4 +1,5 @@
-//! How much memory the kernel lets this process use: the limits of its cgroup and of those above it, and the machine's memory.
+//! Reads how much memory this process may use: the limits of its cgroup and of that cgroup's ancestors, and
+//! the machine's memory. "Version 1" and "version 2" are those of the cgroup interface.
 
 use std::{
     io,
@@ -25,22 +26,24 @@ impl ContainerMemory {
         ContainerWatch::default().read().ok()?
     }
 
-    /// `None` if the group has no limit. Above `memory.high` the kernel slows a process to a crawl.
+    /// `None` if the group has no limit. `memory.high` counts as a limit, because the kernel throttles a
+    /// process above it severely.
     fn of_group(group: &Group) -> Option<Self> {
         let read = |name: &str| read_text(group.directory.join(name)).ok();
         let names: &[&str] =
             if group.is_version_2 { &["memory.max", "memory.high"] } else { &["memory.limit_in_bytes"] };
         // Version 2 writes "max" for no limit.
-        let own = names.iter().filter_map(|name| read(name)?.trim().parse().ok()).min();
+        let own_limit = names.iter().filter_map(|name| read(name)?.trim().parse().ok()).min();
         // Version 1 also shows the limits of groups that a container cannot see.
         let may_inherit = group.is_own && !group.is_version_2;
-        // The kernel takes long to add up the statistics.
-        if own.is_none_or(|bytes| bytes > LIMIT_BYTES_MAX) && !may_inherit {
+        // Avoid reading `memory.stat`, which the kernel is slow to compute.
+        if own_limit.is_none_or(|bytes| bytes > LIMIT_BYTES_MAX) && !may_inherit {
             return None;
         }
         let stat = Fields::read(group.directory.join("memory.stat")).unwrap_or_default();
         let inherited = stat.number("hierarchical_memory_limit");
-        let limit_bytes = own.into_iter().chain(inherited).min().filter(|bytes| *bytes <= LIMIT_BYTES_MAX)?;
+        let limit_bytes =
+            own_limit.into_iter().chain(inherited).min().filter(|bytes| *bytes <= LIMIT_BYTES_MAX)?;
         // The two versions have different names, and only version 2 charges sockets.
         let parts: [&[&str]; 3] = [&["total_rss", "anon"], &["total_shmem", "shmem"], &["sock"]];
         let [anonymous, tmpfs_bytes, sockets] =
@@ -53,7 +56,7 @@ impl ContainerMemory {
         Fields::read("/proc/self/status").unwrap_or_default().bytes("RssAnon").unwrap_or(0)
     }
 
-    const fn room_bytes(self) -> u64 {
+    const fn free_bytes(self) -> u64 {
         self.limit_bytes.saturating_sub(self.used_bytes)
     }
 }
@@ -67,7 +70,8 @@ struct Group {
     is_own: bool,
 }
 
-/// Reads [`ContainerMemory`] again and again. It looks for the cgroups only when the process has moved.
+/// Polls [`ContainerMemory`]. It searches for the cgroup directories again only when the process has moved to
+/// another cgroup.
 #[derive(Debug, Default)]
 pub struct ContainerWatch {
     /// The text of `/proc/self/cgroup` for which `groups` were found.
@@ -76,7 +80,7 @@ pub struct ContainerWatch {
 }
 
 impl ContainerWatch {
-    /// As [`ContainerMemory::read`].
+    /// Like [`ContainerMemory::read`], with the cached directories.
     ///
     /// # Errors
     /// If the list of the process's cgroups cannot be read, as without a free file descriptor.
@@ -93,23 +97,24 @@ impl ContainerWatch {
 }
 
 fn smallest(groups: impl IntoIterator<Item = ContainerMemory>) -> Option<ContainerMemory> {
-    groups.into_iter().min_by_key(|group| (group.limit_bytes, group.room_bytes()))
+    groups.into_iter().min_by_key(|group| (group.limit_bytes, group.free_bytes()))
 }
 
 /// The smallest memory limit of this process's cgroups, in bytes.
 pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
-    smallest(groups(root)).map(|group| group.limit_bytes)
+    smallest(limited_groups(root)).map(|group| group.limit_bytes)
 }
 
-/// The bytes that this process can take now, without taking them from another process of the machine or of
-/// its cgroups. `None` if the system does not say.
+/// The bytes that are still free, both on the machine and in this process's cgroups. `None` if the system
+/// does not report them.
 pub fn available_memory() -> Option<u64> {
     let root = Path::new("/");
-    groups(root).into_iter().map(ContainerMemory::room_bytes).chain(meminfo(root, "MemAvailable")).min()
+    let in_groups = limited_groups(root).into_iter().map(ContainerMemory::free_bytes);
+    in_groups.chain(meminfo(root, "MemAvailable")).min()
 }
 
-/// This process's cgroups and those above them, if they have a limit.
-fn groups(root: &Path) -> Vec<ContainerMemory> {
+/// The memory of this process's cgroups and their ancestors, for those that have a limit.
+fn limited_groups(root: &Path) -> Vec<ContainerMemory> {
     let memberships = read_text(root.join("proc/self/cgroup")).unwrap_or_default();
     let mounts = Mount::read_all(root).unwrap_or_default();
     find_groups(root, &memberships, &mounts).iter().filter_map(ContainerMemory::of_group).collect()
@@ -130,7 +135,6 @@ fn find_groups(root: &Path, memberships: &str, mounts: &[Mount]) -> Vec<Group> {
     hierarchies.flatten().collect()
 }
 
-/// `MemTotal`, bytes.
 pub(crate) fn machine_memory(root: &Path) -> Option<u64> {
     meminfo(root, "MemTotal")
 }
@@ -220,7 +224,7 @@ mod tests {
             fs::write(group.path().join("memory.stat"), stat).unwrap();
             let is_version_2 = name != "memory.limit_in_bytes";
             let group = Group { directory: group.path().to_owned(), is_version_2, is_own: true };
-            assert_eq!(ContainerMemory::of_group(&group).map(ContainerMemory::room_bytes), room, "{name}");
+            assert_eq!(ContainerMemory::of_group(&group).map(ContainerMemory::free_bytes), room, "{name}");
         }
     }
 }

@@ -6,9 +6,7 @@ use std::{fs, num::NonZero, thread::available_parallelism};
 ///
 /// Read it before the first thread is pinned: a pinned thread, and those it starts, see their own CPU alone.
 pub fn allowed_cpus() -> Vec<usize> {
-    let Ok(mask) = rustix::thread::sched_getaffinity(None) else {
-        return vec![0];
-    };
+    let mask = rustix::thread::sched_getaffinity(None).unwrap_or_default();
     let cpus: Vec<usize> = (0..rustix::thread::CpuSet::MAX_CPU).filter(|cpu| mask.is_set(*cpu)).collect();
     if cpus.is_empty() { vec![0] } else { cpus }
 }
@@ -22,9 +20,12 @@ pub fn usable_cpus() -> usize {
 /// Whether cores are bound to CPUs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Pinning {
-    /// Pin only on dedicated CPUs: the process may use as many CPUs as it has cores, and the machine has more. They were then
-    /// assigned to it (a CPU set of systemd, Docker or Kubernetes, `taskset`). On shared CPUs, a core that is pinned next to a
-    /// busy process waits while other CPUs idle. A set of isolated CPUs is dedicated, whatever its size.
+    /// Pin only on dedicated CPUs. On shared CPUs, a core that is pinned next to a busy process waits while
+    /// other CPUs idle.
+    ///
+    /// The CPUs count as dedicated if the process may use exactly as many as it has cores, and the machine
+    /// has more. They were then assigned by a CPU set of systemd, Docker or Kubernetes, or by `taskset`. A
+    /// set of isolated CPUs is dedicated too, whatever its size.
     #[default]
     Owned,
     /// Always pin: the operator declares the CPUs dedicated.
@@ -67,7 +68,8 @@ impl HostCpus {
         }
     }
 
-    /// The isolated CPUs over which neither the server nor the scheduler spreads the cores, ascending.
+    /// The isolated CPUs that this process may use, if its cores are not pinned. The scheduler does not
+    /// balance threads over such CPUs, so all cores may share one.
     pub fn unbalanced(&self, cores: usize, pinning: Pinning) -> &[usize] {
         if self.allowed.len() == 1 || self.pins(cores, pinning) { &[] } else { &self.isolated }
     }

@@ -1,4 +1,5 @@
-//! The keys of the HTTP endpoints: the AdminServer and Apache's metrics provider for Prometheus.
+//! The keys of the HTTP endpoints: the AdminServer and Apache's metrics provider for Prometheus. `row.rs`
+//! explains the syntax of `rows!`.
 
 use super::parse::{Checked, boolean, exactly, int, long, or_warn, port, switch, text, text_or};
 use super::row::{ConfigKey, EITHER, FILE, KeyReader, rows};
@@ -34,12 +35,12 @@ rows! {
     METRICS_TLS_PORT: Checked<Option<u16>> = FILE "metricsProvider.httpsPort", port(None);
 }
 
-/// Apache's name for the provider that answers Prometheus.
+/// The class of Apache's metrics provider for Prometheus.
 const PROMETHEUS: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
 /// The default port of Apache's AdminServer.
 const PORT_DEFAULT: u16 = 8080;
 /// Metrics providers that have no HTTP endpoint.
-const SILENT: [&str; 2] = [
+const PORTLESS: [&str; 2] = [
     "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider",
     "org.apache.zookeeper.metrics.impl.NullMetricsProvider",
 ];
@@ -58,7 +59,6 @@ pub struct HttpAddress {
 /// Whether the AdminServer speaks TLS, which it does with the stores of `ssl.quorum.*` (`JettyAdminServer`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Https {
-    /// Plain HTTP only.
     Off,
     /// `admin.portUnification`: TLS if the client starts a handshake, otherwise plain HTTP.
     Offered,
@@ -77,16 +77,15 @@ pub struct SecureMetrics {
     pub keys: TlsKeys,
 }
 
-/// The settings of the HTTP endpoints.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AdminKeys {
     /// `admin.serverAddress`, `admin.serverPort`; `None` with `admin.enableServer=false`.
     pub server: Option<HttpAddress>,
-    /// Whether it speaks TLS.
     pub https: Https,
     /// `admin.needClientAuth`: TLS clients must present a certificate. If false, none is requested.
     pub needs_certificate: bool,
-    /// `admin.acceptClientCertificates`: `ssl.trustStore.*` may vouch for that certificate, beside the quorum's store.
+    /// `admin.acceptClientCertificates`: the certificate may also be signed by an authority of
+    /// `ssl.trustStore.*`, and not only by one of the quorum's trust store.
     pub accepts_clients: bool,
     /// `admin.console.writable`: nodes can be changed in the console.
     pub is_writable: bool,
@@ -98,111 +97,110 @@ pub struct AdminKeys {
     pub uses_forwarded_for: bool,
     /// `admin.commandURL`: the URL prefix before `/` and the command name.
     pub commands: String,
-    /// `admin.idleTimeout`: milliseconds until a connection that asks nothing is closed.
+    /// `admin.idleTimeout`: milliseconds until an idle connection is closed.
     pub idle_timeout_ms: u32,
-    /// `admin.snapshot.enabled`.
     pub may_snapshot: bool,
-    /// `admin.restore.enabled`.
     pub may_restore: bool,
     /// `admin.rateLimiterIntervalInMS`: milliseconds between two restores.
     pub restore_interval_ms: u32,
     /// `metricsProvider.httpHost`, `metricsProvider.httpPort`, if `metricsProvider.className` is Prometheus'.
     pub metrics: Option<HttpAddress>,
-    /// The same for `metricsProvider.httpsPort`.
+    /// That provider's HTTPS port, `metricsProvider.httpsPort`.
     pub secure_metrics: Option<SecureMetrics>,
 }
 
 impl AdminKeys {
-    pub(crate) fn read(set: &KeyReader) -> Self {
-        let (host, port, is_on) = (set.get(HOST), set.get(PORT), set.get(ENABLED));
+    pub(crate) fn read(reader: &KeyReader) -> Self {
+        let (host, port, is_on) = (reader.get(HOST), reader.get(PORT), reader.get(ENABLED));
         let is_asked_for = host.is_some() || port != PORT_DEFAULT;
         if is_on {
-            set.show_default(HOST.name, "127.0.0.1");
+            reader.record_default(HOST.name, "127.0.0.1");
         }
-        let https = match (set.get(FORCE_HTTPS), set.get(UNIFIED)) {
+        let https = match (reader.get(FORCE_HTTPS), reader.get(UNIFIED)) {
             (true, _) => Https::Forced,
             (false, true) => Https::Offered,
             (false, false) => Https::Off,
         };
-        let needs_certificate = set.get(NEEDS_CERTIFICATE);
+        let needs_certificate = reader.get(NEEDS_CERTIFICATE);
         if needs_certificate && https != Https::Forced && is_on {
             let text = "admin.needClientAuth=true protects nothing: plain HTTP is answered too. Add admin.forceHttps=true.";
-            set.warn(NEEDS_CERTIFICATE.name, text);
+            reader.warn(NEEDS_CERTIFICATE.name, text);
         }
         let (metrics, secure_metrics) =
-            set.get(HAS_PROMETHEUS).then(|| prometheus_ports(set)).flatten().unwrap_or_default();
+            reader.get(HAS_PROMETHEUS).then(|| prometheus_ports(reader)).flatten().unwrap_or_default();
         Self {
-            allowed_hosts: set.get(ALLOWED_HOSTS),
-            uses_forwarded_for: set.get(FORWARDED_FOR),
+            allowed_hosts: reader.get(ALLOWED_HOSTS),
+            uses_forwarded_for: reader.get(FORWARDED_FOR),
             https,
             needs_certificate,
-            accepts_clients: set.get(ACCEPTS_CLIENTS),
-            is_writable: set.get(WRITABLE),
-            trusts_root_acl: set.get(TRUSTS_ROOT_ACL),
+            accepts_clients: reader.get(ACCEPTS_CLIENTS),
+            is_writable: reader.get(WRITABLE),
+            trusts_root_acl: reader.get(TRUSTS_ROOT_ACL),
             server: is_on.then_some(HttpAddress { host, port, is_asked_for }),
-            commands: set.get(COMMAND_URL),
-            idle_timeout_ms: set.get(IDLE_MS),
-            may_snapshot: set.get(SNAPSHOT),
-            may_restore: set.get(RESTORE),
-            restore_interval_ms: set.get(RESTORE_INTERVAL_MS),
+            commands: reader.get(COMMAND_URL),
+            idle_timeout_ms: reader.get(IDLE_MS),
+            may_snapshot: reader.get(SNAPSHOT),
+            may_restore: reader.get(RESTORE),
+            restore_interval_ms: reader.get(RESTORE_INTERVAL_MS),
             metrics,
             secure_metrics,
         }
     }
 }
 
-fn names(set: &KeyReader, key: &str) -> Vec<String> {
-    text_or(set, key, "").split([',', ' ']).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+fn names(reader: &KeyReader, key: &str) -> Vec<String> {
+    text_or(reader, key, "").split([',', ' ']).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-fn url_prefix(set: &KeyReader, key: &str, default: &str) -> String {
-    let prefix = set.text(key).unwrap_or(default).trim_end_matches('/');
+fn url_prefix(reader: &KeyReader, key: &str, default: &str) -> String {
+    let prefix = reader.text(key).unwrap_or(default).trim_end_matches('/');
     if prefix.is_empty() || prefix.starts_with('/') { prefix.to_owned() } else { format!("/{prefix}") }
 }
 
-fn is_prometheus(set: &KeyReader, key: &str) -> bool {
-    if let Some(name) = set.text(key).filter(|name| *name != PROMETHEUS && !SILENT.contains(name)) {
-        set.warn(key, format!(
+fn is_prometheus(reader: &KeyReader, key: &str) -> bool {
+    if let Some(name) = reader.text(key).filter(|name| *name != PROMETHEUS && !PORTLESS.contains(name)) {
+        reader.warn(key, format!(
             "{key}={name}: there is no such provider here. Metrics are available from mntr and at /metrics of the AdminServer."
         ));
     }
-    exactly(set, key, PROMETHEUS)
+    exactly(reader, key, PROMETHEUS)
 }
 
 /// The plain port and the HTTPS port of the metrics provider, unless one is invalid. As in Apache, the port -1 is no port.
-fn prometheus_ports(set: &KeyReader) -> Option<(Option<HttpAddress>, Option<SecureMetrics>)> {
-    let address = |port| HttpAddress { host: Some(set.get(METRICS_HOST)), port, is_asked_for: true };
-    let valid =
-        |key: ConfigKey<_>| set.or_warn(key.name, set.get(key), "the ports of metricsProvider stay closed");
-    let written = |key: ConfigKey<_>| match set.text(key.name) {
+fn prometheus_ports(reader: &KeyReader) -> Option<(Option<HttpAddress>, Option<SecureMetrics>)> {
+    let address = |port| HttpAddress { host: Some(reader.get(METRICS_HOST)), port, is_asked_for: true };
+    let valid_port = |key: ConfigKey<_>| {
+        reader.or_warn(key.name, reader.get(key), "the ports of metricsProvider stay closed")
+    };
+    let explicit_port = |key: ConfigKey<_>| match reader.text(key.name) {
         None | Some("-1") => Some(None),
-        Some(_) => valid(key),
+        Some(_) => valid_port(key),
     };
-    let Some(secure) = written(METRICS_TLS_PORT)? else {
+    let Some(secure) = explicit_port(METRICS_TLS_PORT)? else {
         let key = "metricsProvider.ssl.keyStore.location";
-        if set.text(key).is_some() {
+        if reader.text(key).is_some() {
             let text = "has no effect without metricsProvider.httpsPort: metrics are not encrypted.";
-            set.warn(key, format!("{key} {text}"));
+            reader.warn(key, format!("{key} {text}"));
         }
-        return Some((valid(METRICS_PORT)?.map(address), None));
+        return Some((valid_port(METRICS_PORT)?.map(address), None));
     };
-    let mut plain = written(METRICS_PORT)?;
+    let mut plain = explicit_port(METRICS_PORT)?;
     if plain.is_some() {
-        set.warn(
+        reader.warn(
             None,
             "Metrics are also served in plain text, to any caller. Remove metricsProvider.httpPort to serve only HTTPS.",
         );
     }
     let is_shared = plain.take_if(|port| *port == secure && secure != 0).is_some();
     let https = if is_shared { Https::Offered } else { Https::Forced };
-    let keys = TlsKeys::read_for_metrics(set).inspect_err(|error| {
+    let keys = TlsKeys::read_for_metrics(reader).inspect_err(|error| {
         let key = METRICS_TLS_PORT.name;
-        set.warn(key, format!("{key} stays closed; clients are served without it: {error}"));
+        reader.warn(key, format!("{key} stays closed; clients are served without it: {error}"));
     });
     Some((plain.map(address), keys.ok().map(|keys| SecureMetrics { address: address(secure), https, keys })))
 }
 
-/// The lines of a `zoo.cfg` as they are read, for people to look at: without comments, and without secrets.
+/// The parsed lines of a `zoo.cfg` for display, without comments and secrets.
 pub fn shown(file: &[u8]) -> String {
     let line = |property: &Property| {
         format!("{}={}\n", key_without_secret(&property.key), without_secret(&property.key, &property.value))
@@ -221,7 +219,7 @@ mod tests {
         Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good").admin
     }
 
-    /// Danger: a port that anybody can reach opens though nobody asked for it; or one that was asked for stays shut.
+    /// Danger: a public port opens although it is not configured, or a configured port stays closed.
     #[test]
     fn http_address_is_set_only_when_configured() {
         let default = keys("").server.expect("on by default");
@@ -249,8 +247,8 @@ mod tests {
 
     #[test]
     fn commands_share_one_url_prefix() {
-        for written in ["/zk", "zk", "/zk/"] {
-            assert_eq!(keys(&format!("admin.commandURL={written}")).commands, "/zk");
+        for prefix in ["/zk", "zk", "/zk/"] {
+            assert_eq!(keys(&format!("admin.commandURL={prefix}")).commands, "/zk");
         }
     }
 }

@@ -5,7 +5,7 @@ use super::parse::boolean;
 use super::row::KeyReader;
 use super::sasl::{SaslKeys, lacks_section};
 use super::server::{IPV4_ONLY, PREFERS_IPV6};
-use super::tls::{Password, StoreKeys, TlsKeys, VERIFIES_CALLED};
+use super::tls::{Password, StoreKeys, TlsKeys, VERIFIES_SERVERS};
 use crate::{ConfigError, JavaFlags, properties, sources::settings::Settings};
 use std::{fs, path::Path};
 use zkfast_sasl::Section;
@@ -16,34 +16,28 @@ const SYSTEM_AUTHORITIES: [&str; 2] =
 
 /// How a client connects.
 pub struct ClientKeys {
-    /// `zookeeper.ssl.*`, if `zookeeper.client.secure` is true. It has a trust store.
+    /// `zookeeper.ssl.*`, if `zookeeper.client.secure` is true. These keys always have a trust store.
     pub tls: Option<TlsKeys>,
-    /// `zookeeper.ssl.hostnameVerification`.
     pub verifies_host: bool,
     /// The JAAS file and `krb5.conf`.
     pub sasl: SaslKeys,
-    /// `zookeeper.sasl.client`.
     logs_in: bool,
-    /// `zookeeper.sasl.clientconfig`.
     section: Option<String>,
     /// The servers' Kerberos principal; `_HOST` stands for each server's host.
     pub service_principal: String,
-    /// `zookeeper.sasl.client.canonicalize.hostname`.
     pub canonicalizes_host: bool,
-    /// `java.net.preferIPv4Stack`.
     pub is_ipv4_only: bool,
-    /// `java.net.preferIPv6Addresses`.
     pub prefers_ipv6: bool,
 }
 
 /// Adds the lines of a properties file to `flags`, in place of flags of the same name.
 pub fn add_properties(flags: &mut JavaFlags, file: &Path) -> Result<(), ConfigError> {
-    let wrong = |what: String, fix| ConfigError::new(what, fix).at(Some(file), None);
+    let error_in_file = |what: String, fix| ConfigError::new(what, fix).at(Some(file), None);
     let bytes = fs::read(file).map_err(|error| {
-        wrong(format!("cannot read the file: {error}"), "Check the path and its permissions.")
+        error_in_file(format!("cannot read the file: {error}"), "Check the path and its permissions.")
     })?;
     let lines = properties::parse(&bytes).map_err(|malformed| {
-        wrong(format!("line {} has a broken \\u escape", malformed.line), "Write a backslash twice.")
+        error_in_file(format!("line {} has a broken \\u escape", malformed.line), "Write a backslash twice.")
     })?;
     for line in lines {
         flags.define(&line.key, &line.value, file);
@@ -52,27 +46,27 @@ pub fn add_properties(flags: &mut JavaFlags, file: &Path) -> Result<(), ConfigEr
 }
 
 impl ClientKeys {
-    /// Reads the client's properties among `flags`.
     pub fn read(flags: &JavaFlags) -> Result<Self, ConfigError> {
         let settings = Settings::new(None, &[], flags);
-        let set = &KeyReader::new(&settings);
-        let user = set.non_empty("sasl.client.username").unwrap_or("zookeeper").to_owned();
-        let realm = set.non_empty("server.realm").map(|realm| format!("@{realm}")).unwrap_or_default();
+        let reader = &KeyReader::new(&settings);
+        let user = reader.non_empty("sasl.client.username").unwrap_or("zookeeper").to_owned();
+        let realm = reader.non_empty("server.realm").map(|realm| format!("@{realm}")).unwrap_or_default();
         let principal = flags.get("zookeeper.server.principal").map(|principal| principal.trim().to_owned());
         Ok(Self {
-            tls: boolean(set, "client.secure", false).then(|| tls(set)).transpose()?,
-            verifies_host: set.under("ssl.", VERIFIES_CALLED),
-            sasl: SaslKeys::read(set, flags),
-            logs_in: boolean(set, "sasl.client", true),
-            section: set.non_empty("sasl.clientconfig").map(str::to_owned),
+            tls: boolean(reader, "client.secure", false).then(|| tls(reader)).transpose()?,
+            verifies_host: reader.under("ssl.", VERIFIES_SERVERS),
+            sasl: SaslKeys::read(reader, flags),
+            logs_in: boolean(reader, "sasl.client", true),
+            section: reader.non_empty("sasl.clientconfig").map(str::to_owned),
             service_principal: principal.unwrap_or_else(|| format!("{user}/_HOST{realm}")),
-            canonicalizes_host: boolean(set, "sasl.client.canonicalize.hostname", true),
-            is_ipv4_only: set.get(IPV4_ONLY),
-            prefers_ipv6: set.get(PREFERS_IPV6),
+            canonicalizes_host: boolean(reader, "sasl.client.canonicalize.hostname", true),
+            is_ipv4_only: reader.get(IPV4_ONLY),
+            prefers_ipv6: reader.get(PREFERS_IPV6),
         })
     }
 
-    /// The JAAS section to log in with, if any. A server's JAAS file, which `JVMFLAGS` may name for both, need not have one.
+    /// The JAAS section to log in with, if any. The default section `Client` may be missing, because
+    /// `JVMFLAGS` may name the server's JAAS file for clients too.
     pub fn section(&self) -> Result<Option<&Section>, ConfigError> {
         match (&self.section, &self.sasl.jaas) {
             _ if !self.logs_in => Ok(None),
@@ -84,16 +78,16 @@ impl ClientKeys {
     }
 }
 
-fn tls(set: &KeyReader) -> Result<TlsKeys, ConfigError> {
-    let mut keys = TlsKeys::read(set, "ssl.").outgoing(set);
-    keys.check_wishes(set)?;
+fn tls(reader: &KeyReader) -> Result<TlsKeys, ConfigError> {
+    let mut keys = TlsKeys::read(reader, "ssl.").outgoing(reader);
+    keys.check_revocation(reader)?;
     // Servers before 3.9 speak TLS 1.2 alone by default.
-    keys.speaks_1_2 |= set.text("ssl.enabledProtocols").is_none();
+    keys.speaks_1_2 |= reader.text("ssl.enabledProtocols").is_none();
     if keys.trust_store.is_none() {
         let location =
             SYSTEM_AUTHORITIES.iter().map(Path::new).find(|file| file.exists()).ok_or_else(|| {
                 let what = "no authority is trusted to sign the server's certificate";
-                set.error("client.secure", what, "Set zookeeper.ssl.trustStore.location.")
+                reader.error("client.secure", what, "Set zookeeper.ssl.trustStore.location.")
             })?;
         let (name, location) = ("ssl.trustStore".to_owned(), location.to_owned());
         keys.trust_store =

@@ -1,4 +1,5 @@
-//! Optional limits for each client. All are off by default.
+//! The keys of the optional limits for each client. All are off by default. `row.rs` explains the syntax of
+//! `rows!`.
 
 use super::parse::{count, long, or_warn, switch};
 use super::row::{EITHER, KeyReader, rows};
@@ -26,9 +27,9 @@ pub struct ClientLimits {
 }
 
 impl ClientLimits {
-    pub(crate) fn read(set: &KeyReader) -> Self {
+    pub(crate) fn read(reader: &KeyReader) -> Self {
         let [requests_per_second, ephemerals, watches] =
-            [REQUESTS_PER_SECOND, EPHEMERALS, WATCHES].map(|key| NonZeroU32::new(set.get(key)));
+            [REQUESTS_PER_SECOND, EPHEMERALS, WATCHES].map(|key| NonZeroU32::new(reader.get(key)));
         Self { requests_per_second, ephemerals, watches }
     }
 }
@@ -36,14 +37,12 @@ impl ClientLimits {
 /// The limits of one multiRead. `None` is no limit, which is the default: ClickHouse exceeds Apache's 1,000 operations.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MultiReadLimits {
-    /// `multiRead.maxOps`.
     pub operations: Option<usize>,
-    /// `multiRead.maxResponseBytes`.
     pub bytes: Option<usize>,
 }
 
 /// An invalid value falls back to Apache's default, so that a typo does not remove the limit.
-fn optional_limit(set: &KeyReader, key: &str, fallback: i64) -> Option<usize> {
-    let limit = long(set, key, set.text(key).map_or(0, |_| fallback), i64::MIN..=i64::MAX);
+fn optional_limit(reader: &KeyReader, key: &str, fallback: i64) -> Option<usize> {
+    let limit = long(reader, key, reader.text(key).map_or(0, |_| fallback), i64::MIN..=i64::MAX);
     usize::try_from(limit).ok().filter(|limit| *limit > 0)
 }

@@ -1,11 +1,12 @@
-//! A mistyped protection never leaves the server open.
+//! Handles mistyped security settings, so that a typo never leaves the server open.
 //!
-//! A row's `Guard` says how its key protects. A setting is mistyped if its value is malformed, if its key
-//! is misspelt, or if it stands where Apache does not read it. `settle` decides by the first row that fits:
+//! A **guarded key** is a key that restricts access. Its `Guard` (in `row.rs`) describes which values do
+//! that. A setting is **mistyped** if its value is malformed, if its key is misspelt, or if it is in a source
+//! from which Apache does not read it. `correct_mistyped` applies the first row that fits:
 //!
 //! | The mistyped setting | Result |
 //! |---|---|
-//! | clearly asks for no protection, concerns an unused port, or its protection is on anyway | a warning |
+//! | clearly requests no protection, concerns an unused port, or its protection is on anyway | a warning |
 //! | cannot lock out a client, and has one safe reading | it is obeyed, with a warning |
 //! | any other | the configuration is refused |
 //!
@@ -25,10 +26,9 @@ use crate::{
     sources::settings::{Origin, Setting, Settings},
 };
 
-/// A key that has a [`Guard`].
 #[derive(Clone, Copy)]
 pub struct GuardedKey {
-    /// With its prefix.
+    /// The full name, including a prefix such as `ssl.quorum.`.
     pub name: &'static str,
     pub(crate) guard: Guard,
     row: &'static KeyRow,
@@ -47,7 +47,8 @@ pub fn protecting_switches() -> impl Iterator<Item = &'static str> {
     guarded_keys().filter(|key| key.guard == Guard::Switch(true)).map(|key| key.name)
 }
 
-/// Whether two names that are so many edits apart are probably the same. Long names get more edits.
+/// Whether a word with this edit distance from `name` is probably a misspelling of it. Long names allow more
+/// edits.
 pub fn is_near(edits: usize, name: &str) -> bool {
     edits * 3 < name.len() && edits <= (name.len() / 6).max(2)
 }
@@ -59,14 +60,19 @@ impl GuardedKey {
 
     /// The guarded key that the unknown `name` was probably meant to be.
     pub fn resembling(name: &str) -> Option<Self> {
-        let nearest = super::nearest(name).filter(|(edits, known)| is_near(*edits, known));
-        // A wrong sign for `=` makes the value a part of the key.
-        let joined = || Self::named(super::nearest(name.strip_suffix("true")?).filter(|it| it.0 == 0)?.1);
-        nearest
-            .map_or_else(|| joined().or_else(|| Self::with_words_of(name)), |(_, known)| Self::named(known))
+        if let Some((_, known)) = super::nearest(name).filter(|(edits, known)| is_near(*edits, known)) {
+            return Self::named(known);
+        }
+        // If the `=` is mistyped, the value becomes a part of the key.
+        name.strip_suffix("true").and_then(Self::with_letters_of).or_else(|| Self::with_words_of(name))
     }
 
-    /// The switch or address whose words `name` has, in any order, with one more or one less at most.
+    /// The guarded key that differs from `name` only in case and punctuation.
+    fn with_letters_of(name: &str) -> Option<Self> {
+        Self::named(super::nearest(name).filter(|(edits, _)| *edits == 0)?.1)
+    }
+
+    /// The switch or address key that has the words of `name` in any order. One word may be added or missing.
     fn with_words_of(name: &str) -> Option<Self> {
         let own = words(name.trim_start_matches("zookeeper."));
         let keys = guarded_keys().filter(|key| matches!(key.guard, Guard::Switch(_) | Guard::Address));
@@ -78,23 +84,24 @@ impl GuardedKey {
         near.min_by_key(|key| strsim::osa_distance(name, key.name))
     }
 
-    /// Whether a setting of `value` under another name, or in the wrong place, leaves this protection off.
+    /// Whether a mistyped setting with this `value` was meant to turn this protection on, and the protection
+    /// is off.
     pub fn is_missed(self, settings: &Settings, value: &str) -> bool {
         let is_wanted = match self.guard {
-            // With a value of another kind, it is the key of another program.
-            Guard::Switch(closed) => meaning(value) == Some(closed) || value.is_empty(),
+            // A setting with another kind of value is probably meant for another program.
+            Guard::Switch(protecting) => meaning(value) == Some(protecting) || value.is_empty(),
             Guard::Address | Guard::Limit => {
-                meaning(value).is_none() && value.parse::<u16>().is_err() && narrows(without_comment(value))
+                meaning(value).is_none() && value.parse::<u16>().is_err() && restricts(without_comment(value))
             }
             Guard::Permit => false,
         };
         is_wanted && self.is_in_use(settings) && !self.is_on(settings)
     }
 
-    /// The value to use for a missed setting, if no client can be locked out by it.
+    /// The value that turns the protection on, if that can lock out no client.
     pub fn safe_value(self) -> Option<bool> {
         match self.guard {
-            Guard::Switch(closed) => self.row.spares_clients.then_some(closed),
+            Guard::Switch(protecting) => self.row.spares_clients.then_some(protecting),
             // A guessed address could be wider than the default.
             Guard::Address | Guard::Limit | Guard::Permit => None,
         }
@@ -104,25 +111,25 @@ impl GuardedKey {
         match self.guard {
             // Between servers, host names are verified strictly only if a key asks for it.
             Guard::Switch(true) if self.name.starts_with(tls::QUORUM_PREFIX) => settings.is_true(self.name),
-            Guard::Switch(closed) => self.switch(settings) == closed,
+            Guard::Switch(protecting) => self.switch(settings) == protecting,
             // Without this key, the AdminServer listens on loopback.
-            Guard::Address if self.name == admin::HOST.name => settings.text(self.name).is_none_or(narrows),
-            Guard::Address | Guard::Limit | Guard::Permit => settings.text(self.name).is_some_and(narrows),
+            Guard::Address if self.name == admin::HOST.name => settings.text(self.name).is_none_or(restricts),
+            Guard::Address | Guard::Limit | Guard::Permit => settings.text(self.name).is_some_and(restricts),
         }
     }
 
     /// The value that the row's parser gives a switch.
     fn switch(self, settings: &Settings) -> bool {
-        let set = KeyReader::new(settings);
-        (self.row.validate)(&set, self.name);
-        set.into_report().used.get(self.name).map_or(settings.is_true(self.name), |used| used == "true")
+        let reader = KeyReader::new(settings);
+        (self.row.validate)(&reader, self.name);
+        reader.into_report().used.get(self.name).map_or(settings.is_true(self.name), |used| used == "true")
     }
 
     /// Whether this server has the port that the key protects.
     pub(super) fn is_in_use(self, settings: &Settings) -> bool {
         if self.row.needs_peers {
-            let lines =
-                settings.matching(member::SERVERS.name).filter(|it| matches!(it.origin, Origin::Line(_)));
+            let is_line = |setting: &&Setting| matches!(setting.origin, Origin::Line(_));
+            let lines = settings.matching(member::SERVERS.name).filter(is_line);
             return lines.count() > 1 || settings.text(member::DYNAMIC_FILE.name).is_some();
         }
         if let Some(key) = self.row.needed_key {
@@ -134,28 +141,28 @@ impl GuardedKey {
         }
     }
 
-    /// Decides on a setting of this very key.
+    /// Checks the value of a setting whose key is spelt correctly.
     fn judge_value(self, settings: &Settings, text: &str) -> Verdict {
-        let (is_obeyed, bare) = (self.row.spares_clients, without_comment(text));
+        let (spares_clients, bare) = (self.row.spares_clients, without_comment(text));
         match self.guard {
             Guard::Switch(_) if text.to_ascii_lowercase().parse::<bool>().is_ok() => Verdict::Keep,
-            Guard::Switch(closed) => {
-                let read = self.switch(settings);
-                if read == closed || meaning(text) == Some(read) || !self.is_in_use(settings) {
-                    Verdict::ReadAs(read.to_string())
-                } else if is_obeyed {
-                    Verdict::ReadAs(closed.to_string())
+            Guard::Switch(protecting) => {
+                let parsed = self.switch(settings);
+                if parsed == protecting || meaning(text) == Some(parsed) || !self.is_in_use(settings) {
+                    Verdict::ReadAs(parsed.to_string())
+                } else if spares_clients {
+                    Verdict::ReadAs(protecting.to_string())
                 } else {
                     Verdict::Refuse("is neither true nor false")
                 }
             }
-            // With its comment, a star allows nothing. A correction must not allow everything.
+            // `* # comment` allows nothing, so it is not corrected to `*`, which allows everything.
             Guard::Permit if bare != text && !bare.ends_with('*') => Verdict::ReadAs(bare.to_owned()),
             Guard::Permit => Verdict::Keep,
             Guard::Address | Guard::Limit if !self.is_in_use(settings) => Verdict::Keep,
-            Guard::Address if text.is_empty() && !is_obeyed => Verdict::Refuse("names no address"),
-            Guard::Address | Guard::Limit if properties::not_a_value(text).is_none() => Verdict::Keep,
-            Guard::Address | Guard::Limit if is_obeyed => Verdict::ReadAs(unquoted(bare).to_owned()),
+            Guard::Address if text.is_empty() && !spares_clients => Verdict::Refuse("names no address"),
+            Guard::Address | Guard::Limit if properties::stray_text(text).is_none() => Verdict::Keep,
+            Guard::Address | Guard::Limit if spares_clients => Verdict::ReadAs(unquoted(bare).to_owned()),
             Guard::Address | Guard::Limit => {
                 Verdict::Refuse("has a comment, quotes or a semicolon in its value")
             }
@@ -166,7 +173,7 @@ impl GuardedKey {
     fn hint(self, value: &str) -> String {
         let (name, bare) = (self.name, unquoted(without_comment(value)));
         let value = match self.guard {
-            Guard::Switch(closed) => closed.to_string(),
+            Guard::Switch(protecting) => protecting.to_string(),
             Guard::Address if bare.is_empty() => "ADDRESS".to_owned(),
             Guard::Address | Guard::Limit | Guard::Permit => bare.to_owned(),
         };
@@ -178,31 +185,33 @@ impl GuardedKey {
 
 enum Verdict {
     Keep,
-    /// The key gets this value.
+    /// The key gets this corrected value.
     ReadAs(String),
     Refuse(&'static str),
 }
 
-/// Corrects the mistyped protections that can be obeyed.
-///
-/// # Errors
-/// For the first one that cannot, with its line or variable.
-pub(crate) fn settle(settings: &mut Settings, flags: &JavaFlags) -> Result<(), ConfigError> {
-    let own = settings.all().filter_map(|it| Some((GuardedKey::named(&it.key)?, it.clone(), None)));
-    let misplaced = settings.idle.iter().filter_map(|it| {
-        Some((GuardedKey::named(&it.key)?, it.clone(), Some("has no effect as a Java flag")))
-    });
-    let unknown = settings.all().filter(|it| it.treatment.is_none());
-    let misspelt = unknown.filter_map(|it| Some((GuardedKey::resembling(&it.key)?, it.clone())));
-    let misspelt =
-        misspelt.chain(without_prefix(flags)).map(|(key, it)| (key, it, Some("has an unknown key")));
-    for (key, setting, fault) in Vec::from_iter(own.chain(misplaced).chain(misspelt)) {
+/// Corrects the mistyped protections that can be obeyed, and fails for the first one that cannot.
+pub(crate) fn correct_mistyped(settings: &mut Settings, flags: &JavaFlags) -> Result<(), ConfigError> {
+    // Each setting with its guarded key, and with its fault unless key and source are correct.
+    let mut found = Vec::new();
+    for setting in settings.all() {
+        found.extend(GuardedKey::named(&setting.key).map(|key| (key, setting.clone(), None)));
+    }
+    for setting in &settings.misplaced {
+        let fault = Some("has no effect as a Java flag");
+        found.extend(GuardedKey::named(&setting.key).map(|key| (key, setting.clone(), fault)));
+    }
+    let unknown = settings.all().filter(|setting| setting.treatment.is_none());
+    let misspelt = unknown.filter_map(|one| Some((GuardedKey::resembling(&one.key)?, one.clone())));
+    for (key, setting) in misspelt.chain(without_prefix(flags)) {
+        found.push((key, setting, Some("has an unknown key")));
+    }
+    for (key, setting, fault) in found {
         let verdict = match fault {
             None => key.judge_value(settings, &setting.value),
             Some(_) if !key.is_missed(settings, &setting.value) => Verdict::Keep,
-            Some(fault) => {
-                key.safe_value().map_or(Verdict::Refuse(fault), |it| Verdict::ReadAs(it.to_string()))
-            }
+            Some(_) if let Some(value) = key.safe_value() => Verdict::ReadAs(value.to_string()),
+            Some(fault) => Verdict::Refuse(fault),
         };
         match verdict {
             Verdict::Keep => {}
@@ -213,9 +222,8 @@ pub(crate) fn settle(settings: &mut Settings, flags: &JavaFlags) -> Result<(), C
             }
             Verdict::Refuse(fault) => {
                 let what = format!("{setting} {fault}, so its protection would be off");
-                return Err(
-                    settings.locate(&setting.origin, ConfigError::new(what, key.hint(&setting.value)))
-                );
+                let error = ConfigError::new(what, key.hint(&setting.value));
+                return Err(settings.at_origin(&setting.origin, error));
             }
         }
     }
@@ -225,14 +233,14 @@ pub(crate) fn settle(settings: &mut Settings, flags: &JavaFlags) -> Result<(), C
 /// The flags for guarded keys whose prefix `zookeeper.` is missing or misspelt. Other flags belong to Java or
 /// to other programs, so a flag without the prefix must have the exact letters of the key.
 fn without_prefix(flags: &JavaFlags) -> impl Iterator<Item = (GuardedKey, Setting)> {
-    flags.iter().filter(|(name, ..)| !name.starts_with("zookeeper.")).filter_map(|(name, value, place)| {
+    flags.iter().filter(|(name, ..)| !name.starts_with("zookeeper.")).filter_map(|(name, value, source)| {
         let key = match name.split_once('.') {
             Some((prefix, rest)) if strsim::osa_distance(prefix, "zookeeper") <= 2 => {
                 GuardedKey::resembling(rest)
             }
-            _ => GuardedKey::named(super::nearest(name).filter(|(edits, _)| *edits == 0)?.1),
+            _ => GuardedKey::with_letters_of(name),
         }?;
-        let origin = Origin::Flag { name: name.to_owned(), place: place.to_owned() };
+        let origin = Origin::Flag { name: name.to_owned(), place: source.to_owned() };
         Some((key, Setting { key: name.to_owned(), value: value.to_owned(), origin, treatment: None }))
     })
 }
@@ -247,6 +255,7 @@ fn unquoted(text: &str) -> &str {
     text.trim_matches(['"', '\'', ';'])
 }
 
-fn narrows(value: &str) -> bool {
+/// Whether an address or a list is neither empty nor the wildcard.
+fn restricts(value: &str) -> bool {
     !unquoted(value).is_empty() && !is_any(unquoted(value))
 }

@@ -1,6 +1,10 @@
 //! The keys of ZooKeeper 3.10 that zkfast does not obey.
 //!
-//! No name that ends in `*` is `Moot`: it would hide the keys of later versions.
+//! - A `Moot` key tunes a part of Apache that zkfast does not have, and is accepted without a warning.
+//! - An `absent` key enables a feature that zkfast lacks. Any value but the harmless one causes the warning
+//!   "zkfast has no FEATURE".
+//!
+//! A name that ends in `*` is never `Moot`, because it would hide the keys of later versions.
 
 use super::Treatment::{self, Moot};
 
@@ -8,11 +12,11 @@ const fn absent(harmless: &'static str, feature: &'static str) -> Treatment {
     Treatment::Absent { harmless, feature }
 }
 
-const REVOCATION: &str = "OCSP";
+const OBSERVER_LOG: &str = "observer without a log; observers here always write log and snapshots";
 
-/// Keys that Apache's parser reads and a flag does not set.
+/// The keys that Apache reads only from `zoo.cfg`.
 pub(super) const FILE_KEYS: &[(&str, Treatment)] = &[
-    ("syncEnabled", absent("true", "observer without a log; observers here always write log and snapshots")),
+    ("syncEnabled", absent("true", OBSERVER_LOG)),
     ("sslQuorumReloadCertFiles", Moot),
     ("metricsProvider.exportJvmInfo", Moot),
     ("metricsProvider.httpVersion", Moot),
@@ -32,10 +36,7 @@ pub(super) const FILE_KEYS: &[(&str, Treatment)] = &[
 pub(super) const PROPERTIES: &[(&str, Treatment)] = &[
     ("multiAddress.reachabilityCheckEnabled", Moot),
     ("multiAddress.reachabilityCheckTimeoutMs", Moot),
-    (
-        "observer.syncEnabled",
-        absent("true", "observer without a log; observers here always write log and snapshots"),
-    ),
+    ("observer.syncEnabled", absent("true", OBSERVER_LOG)),
     ("txnLogWritesInFlight", Moot),
     ("flushDelay", Moot),
     ("maxWriteQueuePollTime", Moot),
@@ -89,9 +90,9 @@ pub(super) const PROPERTIES: &[(&str, Treatment)] = &[
     ("kerberos.shutdownTimeoutMs", Moot),
     ("kinit", Moot),
     ("ssl.authProvider", absent("x509", "other way to verify certificates")),
-    ("ssl.ocsp", absent("false", REVOCATION)),
+    ("ssl.ocsp", absent("false", "OCSP")),
     ("ssl.context.supplier.class", absent("", "way to load a class of Java")),
-    ("ssl.quorum.ocsp", absent("false", REVOCATION)),
+    ("ssl.quorum.ocsp", absent("false", "OCSP")),
     ("ssl.quorum.context.supplier.class", absent("", "way to load a class of Java")),
     ("ssl.sslProvider", Moot),
     ("ssl.quorum.sslProvider", Moot),
@@ -111,7 +112,7 @@ pub(super) const PROPERTIES: &[(&str, Treatment)] = &[
     ("jmx.log4j.disable", Moot),
     ("controllerPort", Moot),
     ("test.allowDiscontinuousProposals", Moot),
-    // Of Apache's logging, and of its clients and shells, which are started with the same JVMFLAGS.
+    // The keys of Apache's logging, and of its clients and shells, which get the same JVMFLAGS as the server.
     ("log.dir", Moot),
     ("log.file", Moot),
     ("log.maxbackupindex", Moot),
@@ -139,7 +140,7 @@ pub(super) const PROPERTIES: &[(&str, Treatment)] = &[
     ("hostProvider.dnsSrvRefreshIntervalSeconds", Moot),
 ];
 
-/// Java properties with a name of their own.
+/// The Java properties without the prefix `zookeeper.`.
 pub(super) const JAVA_PROPERTIES: &[(&str, Treatment)] = &[
     ("leader.nodelay", Moot),
     ("follower.nodelay", Moot),

@@ -1,4 +1,4 @@
-//! The keys for ClickHouse Keeper's protocol extensions.
+//! The keys for ClickHouse Keeper's protocol extensions. `row.rs` explains the syntax of `rows!`.
 
 use super::parse::{non_empty, or_refuse, switch};
 use super::row::{EITHER, KeyReader, rows};
@@ -8,17 +8,15 @@ rows! {
     ZONE: Option<String> = EITHER "keeperAvailabilityZone", non_empty();
 }
 
-/// The settings for ClickHouse Keeper's protocol extensions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeeperKeys {
-    /// `keeperExtensions`.
     pub is_enabled: bool,
     /// `keeperAvailabilityZone`: the data of `/keeper/availability_zone`.
     pub availability_zone: Option<String>,
 }
 
 impl KeeperKeys {
-    pub(crate) fn read(set: &KeyReader) -> Self {
-        Self { is_enabled: set.get(ENABLED), availability_zone: set.get(ZONE) }
+    pub(crate) fn read(reader: &KeyReader) -> Self {
+        Self { is_enabled: reader.get(ENABLED), availability_zone: reader.get(ZONE) }
     }
 }

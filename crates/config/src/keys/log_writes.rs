@@ -1,4 +1,5 @@
-//! Settings for writing the transaction log (specific to zkfast) and snapshots.
+//! The keys that choose how the transaction log is written (specific to zkfast) and how snapshots are
+//! compressed. `row.rs` explains the syntax of `rows!`.
 
 use super::parse::one_of;
 use super::row::{EITHER, rows};
@@ -30,15 +31,11 @@ pub enum LogWay {
     Mapped,
 }
 
-/// `snapshot.compression.method`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum SnapshotMethod {
-    /// Not compressed.
     #[default]
     Plain,
-    /// `gz`
     Gzip,
-    /// `snappy`
     Snappy,
 }
 
@@ -47,7 +44,7 @@ mod tests {
     use super::*;
     use crate::{Config, JavaFlags};
 
-    /// Danger: a misspelt way is passed over in silence, or the obsolete `txnLogWritesInFlight` is rejected.
+    /// Danger: a misspelt writer causes no warning, or the obsolete `txnLogWritesInFlight` is rejected.
     #[test]
     fn write_method_is_forced_or_invalid_value_warns() {
         let check = |lines: &str, way, warnings| {

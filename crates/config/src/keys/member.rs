@@ -1,4 +1,5 @@
-//! The keys of an ensemble member. The module `ensemble` reads the member lines.
+//! The keys of an ensemble member. `row.rs` explains the syntax of `rows!`. The module `ensemble` reads the
+//! `server`, `group` and `weight` lines.
 
 use super::parse::{
     Checked, boolean, family, int, long, number, or_refuse, or_warn, port, real, switch, text, yes_or_no,
@@ -50,26 +51,14 @@ rows! {
     READ_ONLY_MODE: bool = FLAG "readonlymode.enabled", boolean(false);
 }
 
-/// Does this server vote (row Q4)?
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+/// Whether this server votes (row Q4).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PeerType {
-    /// Votes, acknowledges, can lead.
-    #[default]
     Participant,
-    /// Learns and serves only.
     Observer,
 }
 
 impl PeerType {
-    /// From `participant` or `observer` in any case.
-    pub fn parse(text: &str) -> Option<Self> {
-        match text.trim().to_ascii_lowercase().as_str() {
-            "participant" => Some(Self::Participant),
-            "observer" => Some(Self::Observer),
-            _ => None,
-        }
-    }
-
     /// The value given by the member's server line.
     pub fn of(member: &Member) -> Self {
         if member.observer { Self::Observer } else { Self::Participant }
@@ -88,21 +77,22 @@ impl fmt::Display for PeerType {
 /// An ensemble member's settings other than the member lines. A standalone server parses them but does not use them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MemberKeys {
-    /// The settings for `zab`. Without initLimit and syncLimit these are 0, except on a member, which has defaults.
+    /// The settings for `zab`. On a standalone server, an unset `initLimit` or `syncLimit` is 0.
     pub protocol: ProtocolKeys,
     /// zkfast's extensions to Apache's protocol: `keepClientConnections`, `linearizableSync`, `leaderTimeout`, `keeperExtensions`.
     pub extensions: Extensions,
     /// `observerMasterPort`: followers serve observers there (Q77).
     pub observer_master_port: Option<u16>,
-    /// How observers choose among them.
+    /// How observers choose among those followers.
     pub observer_masters: ObserverMasters,
     /// `reconfigEnabled` (Q61).
     pub reconfig_enabled: bool,
-    /// `multiAddress.enabled`: a server line may name several addresses; the election handshake is then Q11's V2.
+    /// `multiAddress.enabled`: a server line may name several addresses. The election handshake then has
+    /// version 2 (Q11).
     pub multi_address: bool,
     /// `quorumListenOnAllIPs`: bind the quorum and the election port on all addresses, not on those of the own line.
     pub listens_on_all: bool,
-    /// `electionPortBindRetry`: binds of a port that is taken, a second apart, before giving up; 0 is for ever (Q17).
+    /// `electionPortBindRetry`: attempts to bind a port that is in use, 1 s apart; 0 is unlimited (Q17).
     pub bind_tries: u32,
     /// `cnxTimeout`: milliseconds to open an election connection (Q17).
     pub election_dial_timeout_ms: u32,
@@ -117,33 +107,32 @@ pub struct MemberKeys {
     pub upgrades_local_sessions: bool,
     /// The Java property `readonlymode.enabled`: a member without a leader serves reads (S16).
     pub read_only_mode: bool,
-    /// `leaderServes`: does a leader take clients (Q79)? Off only if the value is `no`.
+    /// `leaderServes`: whether a leader accepts clients (Q79). Off only if the value is `no`.
     pub leader_serves: bool,
-    /// `snapshotSizeFactor`: a learner is sent log files up to this fraction of the snapshot; below 0 never (Q49).
+    /// `snapshotSizeFactor`: a learner is sent log files up to this fraction of the snapshot's size. With a
+    /// negative value, it is never sent log files (Q49).
     pub snapshot_size_factor: f64,
-    /// TLS between servers.
     pub tls: QuorumTls,
-    /// Logins between servers.
     pub sasl: QuorumSasl,
 }
 
 impl MemberKeys {
-    pub(crate) fn read(set: &KeyReader, tick_ms: u32, is_distributed: bool) -> Checked<Self> {
-        let protocol = protocol(set, tick_ms, is_distributed);
+    pub(crate) fn read(reader: &KeyReader, tick_ms: u32, is_distributed: bool) -> Checked<Self> {
+        let protocol = protocol(reader, tick_ms, is_distributed);
         let extensions = Extensions {
-            keeps_connections: set.get(KEEPS_CONNECTIONS),
-            confirms_syncs: set.get(CONFIRMS_SYNCS),
-            leader_timeout_ms: set.get(LEADER_TIMEOUT_MS),
-            keeper_writes: set.get(keeper::ENABLED),
+            keeps_connections: reader.get(KEEPS_CONNECTIONS),
+            confirms_syncs: reader.get(CONFIRMS_SYNCS),
+            leader_timeout_ms: reader.get(LEADER_TIMEOUT_MS),
+            keeper_writes: reader.get(keeper::ENABLED),
         };
         let observer_masters = ObserverMasters {
-            reconnect_delay_ms: set.get(OBSERVER_RECONNECT_MS),
-            election_delay_ms: set.get(OBSERVER_ELECTION_MS),
+            reconnect_delay_ms: reader.get(OBSERVER_RECONNECT_MS),
+            election_delay_ms: reader.get(OBSERVER_ELECTION_MS),
             ..ObserverMasters::default()
         };
-        let (local_sessions, read_only_mode) = (set.get(LOCAL_SESSIONS), set.get(READ_ONLY_MODE));
+        let (local_sessions, read_only_mode) = (reader.get(LOCAL_SESSIONS), reader.get(READ_ONLY_MODE));
         if read_only_mode && is_distributed && !local_sessions {
-            set.warn(
+            reader.warn(
                 READ_ONLY_MODE.name,
                 "readonlymode.enabled=true serves no new client without local sessions, because only a leader can create other \
                  sessions. Set localSessionsEnabled=true and localSessionsUpgradingEnabled=true on all members.",
@@ -151,25 +140,25 @@ impl MemberKeys {
         }
         Ok(Self {
             extensions,
-            observer_master_port: set.get(OBSERVER_MASTER_PORT),
+            observer_master_port: reader.get(OBSERVER_MASTER_PORT),
             observer_masters,
-            reconfig_enabled: set.get(RECONFIG),
-            multi_address: set.get(MULTI_ADDRESS),
-            listens_on_all: set.get(LISTENS_ON_ALL),
-            bind_tries: set.get(BIND_TRIES),
-            election_dial_timeout_ms: set.get(DIAL_MS),
-            election_keep_alive: set.get(KEEP_ALIVE),
-            election_handshake_timeout_ms: match set.get(HANDSHAKE_MS) {
+            reconfig_enabled: reader.get(RECONFIG),
+            multi_address: reader.get(MULTI_ADDRESS),
+            listens_on_all: reader.get(LISTENS_ON_ALL),
+            bind_tries: reader.get(BIND_TRIES),
+            election_dial_timeout_ms: reader.get(DIAL_MS),
+            election_keep_alive: reader.get(KEEP_ALIVE),
+            election_handshake_timeout_ms: match reader.get(HANDSHAKE_MS) {
                 -1 | 0 => tick_ms.saturating_mul(protocol.sync_limit_ticks as u32),
                 timeout_ms => timeout_ms.unsigned_abs(),
             },
             local_sessions,
-            upgrades_local_sessions: set.get(UPGRADES_SESSIONS),
+            upgrades_local_sessions: reader.get(UPGRADES_SESSIONS),
             read_only_mode,
-            leader_serves: set.get(LEADER_SERVES),
-            snapshot_size_factor: set.get(SNAPSHOT_SIZE_FACTOR),
-            tls: QuorumTls::read(set, is_distributed)?,
-            sasl: QuorumSasl::read(set)?,
+            leader_serves: reader.get(LEADER_SERVES),
+            snapshot_size_factor: reader.get(SNAPSHOT_SIZE_FACTOR),
+            tls: QuorumTls::read(reader, is_distributed)?,
+            sasl: QuorumSasl::read(reader)?,
             protocol,
         })
     }
@@ -180,72 +169,75 @@ fn zab() -> ProtocolKeys {
     ProtocolKeys::default()
 }
 
-fn protocol(set: &KeyReader, tick_ms: u32, is_distributed: bool) -> ProtocolKeys {
+fn protocol(reader: &KeyReader, tick_ms: u32, is_distributed: bool) -> ProtocolKeys {
     // A standalone server needs neither limit.
     let limit = |key: ConfigKey<u64>| {
-        if is_distributed { set.get(key) } else { set.get(ConfigKey { parse: optional_ticks, ..key }) }
+        if is_distributed { reader.get(key) } else { reader.get(ConfigKey { parse: optional_ticks, ..key }) }
     };
     ProtocolKeys {
         tick_ms: tick_ms.into(),
-        notification_interval_ms_min: set.get(NOTIFICATION_MS_MIN),
-        notification_interval_ms_max: set.get(NOTIFICATION_MS_MAX).max(set.get(NOTIFICATION_MS_MIN)),
-        dial_retry_ms: set.get(DIAL_RETRY_MS),
-        snapshot_transfers_max: set.get(SNAP_SYNCS_MAX),
-        history_transfers_max: set.get(DIFF_SYNCS_MAX),
-        first_counter: set.get(INITIAL_ZXID) + 1,
+        notification_interval_ms_min: reader.get(NOTIFICATION_MS_MIN),
+        notification_interval_ms_max: reader.get(NOTIFICATION_MS_MAX).max(reader.get(NOTIFICATION_MS_MIN)),
+        dial_retry_ms: reader.get(DIAL_RETRY_MS),
+        snapshot_transfers_max: reader.get(SNAP_SYNCS_MAX),
+        history_transfers_max: reader.get(DIFF_SYNCS_MAX),
+        first_counter: reader.get(INITIAL_ZXID) + 1,
         // The minimum is that of Apache's `ZKDatabase`.
-        diff_records_max: set.get(DIFF_RECORDS_MAX).max(zab().diff_records_max),
+        diff_records_max: reader.get(DIFF_RECORDS_MAX).max(zab().diff_records_max),
         init_limit_ticks: limit(INIT_TICKS),
-        connect_limit_ticks: match set.get(CONNECT_TICKS) {
+        connect_limit_ticks: match reader.get(CONNECT_TICKS) {
             0 => limit(INIT_TICKS),
             ticks => ticks,
         },
         sync_limit_ticks: limit(SYNC_TICKS),
-        force_snapshot: set.get(FORCE_SNAPSHOT),
+        force_snapshot: reader.get(FORCE_SNAPSHOT),
     }
 }
 
 /// A timeout in ticks; 0 if it is unset.
-fn optional_ticks(set: &KeyReader, key: &str) -> u64 {
-    u64::try_from(or_warn(set, key, number, 0)).unwrap_or(0)
+fn optional_ticks(reader: &KeyReader, key: &str) -> u64 {
+    u64::try_from(or_warn(reader, key, number, 0)).unwrap_or(0)
 }
 
 /// A timeout in ticks that a member needs.
-fn ticks(set: &KeyReader, key: &str, default: u64) -> Checked<u64> {
+fn ticks(reader: &KeyReader, key: &str, default: u64) -> Checked<u64> {
     let fix = format!("Write {key}={default}, or another number of ticks above 0.");
-    match number(set, key, default as i32)? {
-        _ if set.text(key).is_none() => Err(set.missing(key, &fix)),
-        few @ ..=0 => Err(set.error(key, format!("{key}={few} is below 1"), fix)),
+    match number(reader, key, default as i32)? {
+        _ if reader.text(key).is_none() => Err(reader.missing(key, &fix)),
+        invalid @ ..=0 => Err(reader.error(key, format!("{key}={invalid} is below 1"), fix)),
         ticks => Ok(ticks.unsigned_abs().into()),
     }
 }
 
-fn leader_timeout_ms(set: &KeyReader, key: &str, default_ms: u64) -> u64 {
-    let timeout_ms = int(set, key, default_ms, 0);
+fn leader_timeout_ms(reader: &KeyReader, key: &str, default_ms: u64) -> u64 {
+    let timeout_ms = int(reader, key, default_ms, 0);
     if !(1..LEADER_TIMEOUT_MS_MIN).contains(&timeout_ms) {
         return timeout_ms;
     }
-    set.warn(key, format!(
+    reader.warn(key, format!(
         "{key}={timeout_ms} is too short; the minimum of {LEADER_TIMEOUT_MS_MIN} ms is used instead. The unit is milliseconds, and 0 turns it off."
     ));
     LEADER_TIMEOUT_MS_MIN
 }
 
-/// A port that the server can do without.
-fn optional_port(set: &KeyReader, key: &str) -> Option<u16> {
-    set.or_warn(key, port(set, key, None), "the line has no effect")?.filter(|port| *port != 0)
+/// An optional port. An invalid value only causes a warning.
+fn optional_port(reader: &KeyReader, key: &str) -> Option<u16> {
+    reader.or_warn(key, port(reader, key, None), "the line has no effect")?.filter(|port| *port != 0)
 }
 
-fn peer_type(set: &KeyReader, key: &str, default: PeerType) -> Checked<PeerType> {
-    let Some(text) = set.text(key) else { return Ok(default) };
-    let unknown = || set.error(key, format!("{key}={text} is unknown"), "Write participant or observer.");
-    PeerType::parse(text).ok_or_else(unknown)
+fn peer_type(reader: &KeyReader, key: &str, default: PeerType) -> Checked<PeerType> {
+    let Some(text) = reader.text(key) else { return Ok(default) };
+    match text.trim().to_ascii_lowercase().as_str() {
+        "participant" => Ok(PeerType::Participant),
+        "observer" => Ok(PeerType::Observer),
+        _ => Err(reader.error(key, format!("{key}={text} is unknown"), "Write participant or observer.")),
+    }
 }
 
-fn election_algorithm(set: &KeyReader, key: &str, default: i32) -> Checked<i32> {
+fn election_algorithm(reader: &KeyReader, key: &str, default: i32) -> Checked<i32> {
     let fix = "Only 3, fast leader election, exists. Remove the line.";
-    match number(set, key, default)? {
+    match number(reader, key, default)? {
         3 => Ok(3),
-        other => Err(set.error(key, format!("{key}={other} is not supported"), fix)),
+        other => Err(reader.error(key, format!("{key}={other} is not supported"), fix)),
     }
 }

@@ -1,13 +1,14 @@
 //! Every key of ZooKeeper 3.10, and how zkfast treats it.
 //!
-//! Apache never rejects a key: an unknown key becomes a Java system property, so a misspelt key is silently ignored (row
-//! O2). Here each key has a treatment, and a key that will not have its intended effect causes a warning at
-//! startup; if it is meant to protect, [`guard`] decides. Each key also has its sources: Apache reads some
-//! keys only from `zoo.cfg`, some only from a Java flag, and most from both. Keys of the last kind mean the
-//! same here from either source.
+//! Apache never rejects a key: an unknown key becomes a Java system property, so a misspelt key is silently
+//! ignored (row O2). Here each key has a [`Treatment`], and a key that will not have its intended effect
+//! causes a warning at startup. If the key restricts access, [`guard`] decides instead.
 //!
-//! A key that zkfast obeys is one `row` in the file of its topic. That file also has the
-//! topic's group of `Config`.
+//! Each key also has a [`Way`], which names its sources. Apache reads some keys only from `zoo.cfg`, some
+//! only from a Java flag, and most from both.
+//!
+//! A key that zkfast obeys is defined by one row of `rows!` (see `row.rs`) in the file of its topic. That
+//! file also has the topic's part of `Config`.
 
 pub mod admin;
 pub mod client;
@@ -65,10 +66,11 @@ pub fn limits_clients(key: &str) -> bool {
     client_limits::ROWS.iter().chain(protection::ROWS).any(|row| row.name == key)
 }
 
-/// A key under one prefix, with its row if it is obeyed.
+/// A key's full name, with its row if the key is obeyed.
 type TableEntry = (String, Treatment, Way, Option<&'static KeyRow>);
 
-/// The keys as they are written in `zoo.cfg`. A name that ends in `*` matches by prefix, and the first match of a way wins.
+/// The keys as they are written in `zoo.cfg`. A name that ends in `*` matches by prefix. For each [`Way`],
+/// the first match wins.
 static TABLE: LazyLock<Vec<TableEntry>> = LazyLock::new(|| {
     let mut table = Vec::new();
     for (way, others) in [(Way::File, FILE_KEYS), (Way::Either, PROPERTIES), (Way::Flag, JAVA_PROPERTIES)] {
@@ -85,12 +87,12 @@ pub fn all() -> impl Iterator<Item = (&'static str, Treatment, Way)> {
     TABLE.iter().map(|(name, treatment, way, _)| (name.as_str(), *treatment, *way))
 }
 
-/// The way zkfast treats a key.
+/// What zkfast does with a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Treatment {
     /// Read, and acted on.
     Obeyed,
-    /// Tunes a part of Apache (JVM, thread pools, caches) that has no counterpart here. Accepted in silence.
+    /// Tunes a part of Apache (JVM, thread pools, caches) that zkfast does not have. Causes no warning.
     Moot,
     /// Enables a feature that this version lacks. Causes a warning unless the value matches zkfast's behaviour.
     Absent {
@@ -101,7 +103,7 @@ pub enum Treatment {
     },
 }
 
-/// How a key reaches Apache.
+/// The sources from which Apache reads a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Way {
     /// A line of `zoo.cfg` is equivalent to `-Dzookeeper.<key>`, and overrides it.
@@ -112,19 +114,20 @@ pub enum Way {
     Flag,
 }
 
-/// The one key that Apache takes only as a flag without the prefix, and zkfast by every way: `-Djute.maxbuffer` wins.
+/// `jute.maxbuffer`. Apache reads it only as a flag without the prefix. zkfast reads it from every source,
+/// and that flag wins.
 pub const FRAME_LIMIT: &str = server::FRAME_BYTES.name;
 
 /// Keys of [`Way::Either`] that also count as `-D<key>`, without the prefix, if nothing else sets them
 /// (`FileTxnLog`, `ConfigUtils.getPropertyBackwardCompatibleWay`).
 pub const WITHOUT_PREFIX_TOO: &[&str] = &[storage::FLUSH_WARNING_MS.name];
 
-/// Treatment and way of a key that stands in `zoo.cfg`; `None` if neither ZooKeeper nor zkfast knows it.
+/// Looks up a key of `zoo.cfg`. `None` if neither ZooKeeper nor zkfast knows it.
 pub fn in_file(key: &str) -> Option<(Treatment, Way)> {
     find(key, Way::File).or_else(|| find(key, Way::Either)).or_else(|| find(key, Way::Flag))
 }
 
-/// The same of a key that is set by `-Dzookeeper.<key>`.
+/// Looks up the key of a flag `-Dzookeeper.<key>`.
 pub fn in_flag(key: &str) -> Option<(Treatment, Way)> {
     find(key, Way::Either).or_else(|| find(key, Way::File))
 }
@@ -134,7 +137,7 @@ pub fn is_property(key: &str) -> bool {
     !matches!(in_file(key), Some((_, Way::File)))
 }
 
-/// The same of a Java property that is set by `-D<name>`. Most of those are Java's own and `None`.
+/// Looks up the name of a flag `-D<name>`. `None` for most names, which are Java's own.
 pub fn in_java(name: &str) -> Option<Treatment> {
     find(name, Way::Flag).map(|(treatment, _)| treatment)
 }
@@ -147,13 +150,13 @@ fn find(key: &str, way: Way) -> Option<(Treatment, Way)> {
     all().find(|(name, _, own)| *own == way && is_meant(name)).map(|(_, treatment, _)| (treatment, way))
 }
 
-/// The known key that `key` was probably meant to be: equal but for case, prefix, signs, or one or two
-/// letters.
+/// The known key that `key` was probably meant to be. The two may differ in case, prefix and punctuation, and
+/// in up to two letters.
 pub(crate) fn likely_meant(key: &str) -> Option<&'static str> {
     nearest(key).filter(|(edits, name)| *edits <= 2 && *edits * 3 < name.len()).map(|(_, name)| name)
 }
 
-/// The known key whose [`letters`] are the fewest edits away from those of `key`, after that number.
+/// The smallest edit distance between the [`letters`] of `key` and those of a known key, and that key.
 fn nearest(key: &str) -> Option<(usize, &'static str)> {
     let own = letters(key);
     let own = own.strip_prefix("zookeeper").or(own.strip_prefix("dzookeeper")).unwrap_or(&own);

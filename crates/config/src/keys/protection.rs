@@ -1,4 +1,5 @@
-//! Settings for access control and throttling (rows A2, A4, A6, A18, R2, R7, R8; O54-O56, O60, O62).
+//! The keys of access control and throttling (rows A2, A4, A6, A18, R2, R7, R8; O54-O56, O60, O62). `row.rs`
+//! explains the syntax of `rows!`.
 
 use super::parse::{Checked, boolean, int, or_refuse, or_warn, real, switch, text, text_or, yes_or_no};
 use super::row::{ConfigKey, EITHER, KeyReader, rows};
@@ -13,7 +14,7 @@ rows! {
     DIGEST_ALGORITHM: DigestAlgorithm = EITHER "DigestAuthenticationProvider.digestAlg", or_refuse(algorithm, DigestAlgorithm::Sha1);
     ENSEMBLE_NAMES: EnsembleNames = EITHER "ensembleAuthName", ensemble_names();
     REQUIRE_SASL: bool = EITHER "sessionRequireClientSASLAuth", boolean(false), protects_if true;
-    ENFORCE: bool = EITHER "enforce.auth.enabled", boolean_if(false, (REQUIRE_SASL, false)), protects_if true;
+    ENFORCE: bool = EITHER "enforce.auth.enabled", boolean_if(false, REQUIRE_SASL, false), protects_if true;
     SCHEMES: String = EITHER "enforce.auth.schemes", text_or(""), permits;
     EXPIRES_AHEAD: bool = EITHER "expireClientsAhead", or_warn(switch, false);
     LARGE_BYTES: i32 = EITHER "largeRequestThreshold", int(-1, -1);
@@ -21,7 +22,7 @@ rows! {
     REQUESTS_MAX: usize = EITHER "request_throttle_max_requests", int(0, 0), reloads;
     THROTTLED_WAIT_MS: u64 = EITHER "throttled_op_wait_time", int(0, 0);
     CHECKS_STALE: bool = EITHER "request_stale_latency_check", boolean(false);
-    DROPS_STALE: bool = EITHER "request_throttle_drop_stale", boolean_if(true, (CHECKS_STALE, true));
+    DROPS_STALE: bool = EITHER "request_throttle_drop_stale", boolean_if(true, CHECKS_STALE, true);
     TOKENS: i64 = EITHER "connection_throttle_tokens", int(0, 0);
     FILL_MS: i64 = EITHER "connection_throttle_fill_time", int(1, 1);
     FILL_COUNT: i64 = EITHER "connection_throttle_fill_count", int(1, 0);
@@ -38,28 +39,17 @@ rows! {
 /// Algorithms for the digests of scheme `digest` (`DigestAuthenticationProvider.digestAlg`, A4).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum DigestAlgorithm {
-    /// Java's `SHA1`, the default.
     #[default]
     Sha1,
-    /// `SHA-224`.
     Sha224,
-    /// `SHA-256`.
     Sha256,
-    /// `SHA-384`.
     Sha384,
-    /// `SHA-512`.
     Sha512,
-    /// `SHA-512/224`.
     Sha512To224,
-    /// `SHA-512/256`.
     Sha512To256,
-    /// `SHA3-224`.
     Sha3To224,
-    /// `SHA3-256`.
     Sha3To256,
-    /// `SHA3-384`.
     Sha3To384,
-    /// `SHA3-512`.
     Sha3To512,
 }
 
@@ -78,12 +68,6 @@ impl DigestAlgorithm {
         (Self::Sha3To384, &["SHA3-384"]),
         (Self::Sha3To512, &["SHA3-512"]),
     ];
-
-    /// Parses one of Java's names for the algorithm.
-    fn parse(name: &str) -> Option<Self> {
-        let is_meant = |known: &&str| known.eq_ignore_ascii_case(name);
-        Self::ALL.into_iter().find_map(|(algorithm, names)| names.iter().any(is_meant).then_some(algorithm))
-    }
 }
 
 /// Limits the rate at which new connections get sessions (R7): a token bucket, and a drop probability that grows while the bucket
@@ -95,7 +79,7 @@ pub struct ConnectionThrottle {
     pub tokens: i64,
     /// `connection_throttle_fill_time`: milliseconds in which `fill_count` tokens come back, at least 1.
     pub fill_time_ms: i64,
-    /// `connection_throttle_fill_count`, weighed as `tokens`.
+    /// `connection_throttle_fill_count`, multiplied by the same weight as `tokens`.
     pub fill_count: i64,
     /// `connection_throttle_freeze_time`: milliseconds between updates of the drop probability; -1 keeps it at 0.
     pub freeze_time_ms: i64,
@@ -115,10 +99,10 @@ pub struct ConnectionThrottle {
 /// of another ensemble closes the connection, so that the client tries its next address. The scheme grants no identity.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum EnsembleNames {
-    /// No `authProvider.*` asks for the scheme: there is none.
+    /// No `authProvider.*` enables the scheme.
     #[default]
     NoScheme,
-    /// `ensembleAuthName` is not set: any name will do.
+    /// `ensembleAuthName` is not set, so any name is accepted.
     Any,
     /// `ensembleAuthName`, names with commas between them.
     These(Vec<String>),
@@ -127,13 +111,10 @@ pub enum EnsembleNames {
 /// The result of checking the ensemble name that a client sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NameVerdict {
-    /// The scheme does not exist.
     NoScheme,
     /// There was nothing to compare.
     Skipped,
-    /// The name matches this ensemble.
     Right,
-    /// The name does not match this ensemble.
     Wrong,
 }
 
@@ -161,8 +142,8 @@ pub struct AccessKeys {
 }
 
 impl AccessKeys {
-    pub(crate) fn read(set: &KeyReader) -> Self {
-        Self { skip_acl: set.get(SKIP_ACL), super_digest: set.get(SUPER_DIGEST) }
+    pub(crate) fn read(reader: &KeyReader) -> Self {
+        Self { skip_acl: reader.get(SKIP_ACL), super_digest: reader.get(SUPER_DIGEST) }
     }
 }
 
@@ -174,7 +155,6 @@ pub struct Protection {
     pub enforced_schemes: Vec<String>,
     /// `DigestAuthenticationProvider.enabled`: whether scheme `digest` exists (A2).
     pub digest_enabled: bool,
-    /// `DigestAuthenticationProvider.digestAlg`.
     pub digest_algorithm: DigestAlgorithm,
     /// `ensembleAuthName`: the accepted ensemble names.
     pub ensemble_names: EnsembleNames,
@@ -184,14 +164,13 @@ pub struct Protection {
     pub large_requests_bytes_max: usize,
     /// `request_throttle_max_requests`: requests in the server at once (R8); `None` for the server's own bound.
     pub requests_max: Option<usize>,
-    /// `throttled_op_wait_time`: a request that was held back for longer is answered -127 (R8); `None` for never.
+    /// `throttled_op_wait_time`: a request that was held back for longer gets THROTTLEDOP (-127) (R8); `None`
+    /// for never.
     pub throttled_wait_ms: Option<u64>,
     /// `request_stale_latency_check` with `request_throttle_drop_stale`: a connection whose requests were held back for
     /// longer than its session's timeout is closed, and they are dropped (R8).
     pub drops_stale: bool,
-    /// The throttle of new connections.
     pub connection_throttle: ConnectionThrottle,
-    /// The limits for each client.
     pub client_limits: ClientLimits,
 }
 
@@ -199,7 +178,7 @@ impl Protection {
     /// Whether a request of so many bytes is a large one (R2).
     #[inline]
     pub fn is_large(&self, bytes: usize) -> bool {
-        self.large_request_bytes.is_some_and(|most| bytes > most)
+        self.large_request_bytes.is_some_and(|max| bytes > max)
     }
 
     /// Whether `scheme` is one of the enforced authentication schemes (A18).
@@ -207,53 +186,58 @@ impl Protection {
         self.enforced_schemes.iter().any(|one| one == scheme)
     }
 
-    pub(crate) fn read(set: &KeyReader, has_x509: bool) -> Checked<Self> {
+    pub(crate) fn read(reader: &KeyReader, has_x509: bool) -> Checked<Self> {
         Ok(Self {
-            digest_enabled: set.get(DIGEST_SCHEME),
-            digest_algorithm: set.get(DIGEST_ALGORITHM),
-            large_request_bytes: usize::try_from(set.get(LARGE_BYTES)).ok(),
-            large_requests_bytes_max: set.get(LARGE_BYTES_MAX),
-            requests_max: Some(set.get(REQUESTS_MAX)).filter(|most| *most > 0),
-            throttled_wait_ms: Some(set.get(THROTTLED_WAIT_MS)).filter(|ms| *ms > 0),
-            enforced_schemes: enforced_schemes(set, has_x509)?,
-            ensemble_names: set.get(ENSEMBLE_NAMES),
-            drops_stale: set.get(DROPS_STALE),
-            client_limits: ClientLimits::read(set),
-            connection_throttle: connection_throttle(set),
+            digest_enabled: reader.get(DIGEST_SCHEME),
+            digest_algorithm: reader.get(DIGEST_ALGORITHM),
+            large_request_bytes: usize::try_from(reader.get(LARGE_BYTES)).ok(),
+            large_requests_bytes_max: reader.get(LARGE_BYTES_MAX),
+            requests_max: Some(reader.get(REQUESTS_MAX)).filter(|max| *max > 0),
+            throttled_wait_ms: Some(reader.get(THROTTLED_WAIT_MS)).filter(|ms| *ms > 0),
+            enforced_schemes: enforced_schemes(reader, has_x509)?,
+            ensemble_names: reader.get(ENSEMBLE_NAMES),
+            drops_stale: reader.get(DROPS_STALE),
+            client_limits: ClientLimits::read(reader),
+            connection_throttle: connection_throttle(reader),
         })
     }
 }
 
 /// A [`boolean`] that is false unless the key `other` has the value `needed`.
-fn boolean_if(set: &KeyReader, key: &str, default: bool, (other, needed): (ConfigKey<bool>, bool)) -> bool {
-    set.get(other) == needed && boolean(set, key, default)
+fn boolean_if(reader: &KeyReader, key: &str, default: bool, other: ConfigKey<bool>, needed: bool) -> bool {
+    reader.get(other) == needed && boolean(reader, key, default)
 }
 
-fn algorithm(set: &KeyReader, key: &str, default: DigestAlgorithm) -> Checked<DigestAlgorithm> {
-    let Some(name) = set.text(key) else { return Ok(default) };
+fn algorithm(reader: &KeyReader, key: &str, default: DigestAlgorithm) -> Checked<DigestAlgorithm> {
+    let Some(name) = reader.text(key) else { return Ok(default) };
     let fix = "Write SHA1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, SHA-512/256 or one of SHA3-224 to SHA3-512.";
-    DigestAlgorithm::parse(name).ok_or_else(|| set.error(key, format!("{key}={name} is unknown"), fix))
+    let is_meant = |known: &&str| known.eq_ignore_ascii_case(name);
+    match DigestAlgorithm::ALL.into_iter().find(|(_, names)| names.iter().any(is_meant)) {
+        Some((algorithm, _)) => Ok(algorithm),
+        None => Err(reader.error(key, format!("{key}={name} is unknown"), fix)),
+    }
 }
 
-/// A2: `authProvider.<anything>=<class>` adds a scheme. Those of the classes below are there anyway.
-fn ensemble_names(set: &KeyReader, key: &str) -> EnsembleNames {
+/// Reads `ensembleAuthName`, and warns of unknown providers. `authProvider.<anything>=<class>` adds a scheme
+/// (A2). The schemes of the other known classes exist without it.
+fn ensemble_names(reader: &KeyReader, key: &str) -> EnsembleNames {
     const PACKAGE: &str = "org.apache.zookeeper.server.auth.";
     let mut has_scheme = false;
-    for setting in set.matching(sasl::PROVIDERS.name) {
+    for setting in reader.matching(sasl::PROVIDERS.name) {
         match setting.value.strip_prefix(PACKAGE) {
             _ if setting.value == X509_PROVIDER || setting.value == SASL_PROVIDER => {}
             Some("EnsembleAuthenticationProvider") => has_scheme = true,
             Some("DigestAuthenticationProvider" | "IPAuthenticationProvider") => {}
-            _ => set.warn(&*setting.key, format!(
+            _ => reader.warn(&*setting.key, format!(
                 "{setting} has no effect: zkfast has no authentication provider but those of world, ip, digest, auth, \
                  sasl, x509 and ensemble."
             )),
         }
     }
-    let names = set.text(key).map(|names| names.split(',').map(|name| name.trim().to_owned()));
+    let names = reader.text(key).map(|names| names.split(',').map(|name| name.trim().to_owned()));
     let names = names.map(Iterator::collect);
     if names.is_some() && !has_scheme {
-        set.warn(key, format!(
+        reader.warn(key, format!(
             "{key} has no effect, as with Apache, without authProvider.1={PACKAGE}EnsembleAuthenticationProvider."
         ));
     }
@@ -264,62 +248,62 @@ fn ensemble_names(set: &KeyReader, key: &str) -> EnsembleNames {
     }
 }
 
-/// A18: a client must prove one of these schemes. One that does not exist is left out, which admits nobody more; if none is left,
-/// the start fails.
-fn enforced_schemes(set: &KeyReader, has_x509: bool) -> Checked<Vec<String>> {
-    // It takes the place of the other two keys (`AuthenticationHelper`).
-    if set.get(REQUIRE_SASL) {
-        sasl::require_jaas(set, REQUIRE_SASL.name)?;
+/// The schemes of which a client must authenticate with one (A18). A scheme that does not exist is left out,
+/// which admits no further client. If no scheme is left, the start fails.
+fn enforced_schemes(reader: &KeyReader, has_x509: bool) -> Checked<Vec<String>> {
+    // This key overrides `enforce.auth.enabled` and `enforce.auth.schemes` (`AuthenticationHelper`).
+    if reader.get(REQUIRE_SASL) {
+        sasl::require_jaas(reader, REQUIRE_SASL.name)?;
         return Ok(vec!["sasl".to_owned()]);
     }
-    if !set.get(ENFORCE) {
+    if !reader.get(ENFORCE) {
         return Ok(Vec::new());
     }
     let fix = "List those that clients may prove, such as enforce.auth.schemes=digest.";
-    let (key, text) = (SCHEMES.name, set.get(SCHEMES));
+    let (key, text) = (SCHEMES.name, reader.get(SCHEMES));
     let schemes: Vec<String> =
         text.split(',').map(str::trim).filter(|scheme| !scheme.is_empty()).map(str::to_owned).collect();
     if schemes.is_empty() {
         let what = "enforce.auth.enabled=true without enforce.auth.schemes would reject every client";
-        return Err(set.error(ENFORCE.name, what, fix));
+        return Err(reader.error(ENFORCE.name, what, fix));
     }
     let check = |scheme: &String| match scheme.as_str() {
         "ip" => Ok(()),
-        "digest" if set.get(DIGEST_SCHEME) => Ok(()),
-        "sasl" => sasl::require_jaas(set, key),
+        "digest" if reader.get(DIGEST_SCHEME) => Ok(()),
+        "sasl" => sasl::require_jaas(reader, key),
         "x509" if has_x509 => Ok(()),
-        _ => Err(set.error(key, format!("{key}={text}: there is no scheme {scheme} here"), fix)),
+        _ => Err(reader.error(key, format!("{key}={text}: there is no scheme {scheme} here"), fix)),
     };
-    let errors: Vec<_> = schemes.iter().filter_map(|scheme| check(scheme).err()).collect();
     let usable: Vec<String> = schemes.iter().filter(|scheme| check(scheme).is_ok()).cloned().collect();
-    for error in errors {
+    for error in schemes.iter().filter_map(|scheme| check(scheme).err()) {
         if usable.is_empty() {
             return Err(error);
         }
-        set.warn(key, format!("{}; clients must prove {}. {}", error.what, usable.join(" or "), error.fix));
+        reader
+            .warn(key, format!("{}; clients must prove {}. {}", error.what, usable.join(" or "), error.fix));
     }
     Ok(usable)
 }
 
-pub(crate) fn warn_of_unenforced_schemes(set: &KeyReader) {
-    if set.has(SCHEMES) && !set.has(ENFORCE) {
-        set.warn(SCHEMES.name, "enforce.auth.schemes has no effect without enforce.auth.enabled=true.");
+pub(crate) fn warn_of_unenforced_schemes(reader: &KeyReader) {
+    if reader.has(SCHEMES) && !reader.has(ENFORCE) {
+        reader.warn(SCHEMES.name, "enforce.auth.schemes has no effect without enforce.auth.enabled=true.");
     }
 }
 
-fn connection_throttle(set: &KeyReader) -> ConnectionThrottle {
+fn connection_throttle(reader: &KeyReader) -> ConnectionThrottle {
     let [tokens, fill_time_ms, fill_count, freeze_time_ms] =
-        [TOKENS, FILL_MS, FILL_COUNT, FREEZE_MS].map(|key| set.get(key));
-    let [local, global, renewed] = [LOCAL_WEIGHT, GLOBAL_WEIGHT, RENEW_WEIGHT].map(|key| set.get(key));
-    let (global, renewed) = if set.get(WEIGHS) { (global.max(local), renewed.max(local)) } else { (1, 1) };
+        [TOKENS, FILL_MS, FILL_COUNT, FREEZE_MS].map(|key| reader.get(key));
+    let [local, global, renewed] = [LOCAL_WEIGHT, GLOBAL_WEIGHT, RENEW_WEIGHT].map(|key| reader.get(key));
+    let (global, renewed) = if reader.get(WEIGHS) { (global.max(local), renewed.max(local)) } else { (1, 1) };
     ConnectionThrottle {
         tokens: tokens * global,
         fill_time_ms,
         fill_count: fill_count * global,
         freeze_time_ms,
-        drop_increase: set.get(DROP_INCREASE),
-        drop_decrease: set.get(DROP_DECREASE),
-        decrease_ratio: set.get(DECREASE_RATIO),
+        drop_increase: reader.get(DROP_INCREASE),
+        drop_decrease: reader.get(DROP_DECREASE),
+        decrease_ratio: reader.get(DECREASE_RATIO),
         new_session_tokens: global,
         renewed_session_tokens: renewed,
     }

@@ -1,4 +1,7 @@
-//! The keys `autopurge.*` (row O27). If either cannot be read, nothing is purged: a guess could delete what the operator keeps.
+//! The keys `autopurge.*` (row O27) and `historyRetention`. `row.rs` explains the syntax of `rows!`.
+//!
+//! If an `autopurge.*` value is invalid, nothing is purged. A guess could delete files that the operator
+//! means to keep.
 
 use super::parse::{Checked, number};
 use super::row::{EITHER, FILE, KeyReader, rows};
@@ -32,28 +35,27 @@ pub struct PurgeKeys {
 }
 
 impl PurgeKeys {
-    pub(crate) fn read(set: &KeyReader) -> Self {
+    pub(crate) fn read(reader: &KeyReader) -> Self {
         let (key, consequence) = (RETAINED.name, "nothing is purged, so the disk may fill up");
-        let count = set.or_warn(key, set.get(RETAINED), consequence);
+        let count = reader.or_warn(key, reader.get(RETAINED), consequence);
         let interval_ms =
-            count.and_then(|_| set.or_warn(INTERVAL_MS.name, set.get(INTERVAL_MS), consequence));
+            count.and_then(|_| reader.or_warn(INTERVAL_MS.name, reader.get(INTERVAL_MS), consequence));
         let (count, interval_ms) = count.zip(interval_ms).unwrap_or((RETAINED_MIN, 0));
         if count < RETAINED_MIN {
-            set.warn(key, format!("{key}={count} is below 3; 3 snapshots are kept."));
+            reader.warn(key, format!("{key}={count} is below 3; 3 snapshots are kept."));
         }
-        set.show_default(INTERVAL_MS.name, if is_set(set) { "0" } else { "automatic" });
+        reader.record_default(INTERVAL_MS.name, if is_set(reader) { "0" } else { "automatic" });
         Self {
-            is_set: is_set(set),
-            retain_count: set.using(key, count.max(RETAINED_MIN).unsigned_abs()),
+            is_set: is_set(reader),
+            retain_count: reader.record(key, count.max(RETAINED_MIN).unsigned_abs()),
             interval: (interval_ms > 0).then(|| Duration::from_millis(interval_ms)),
-            history: set.get(HISTORY),
+            history: reader.get(HISTORY),
         }
     }
 }
 
-/// Whether any of `autopurge.*` is set.
-fn is_set(set: &KeyReader) -> bool {
-    set.has(RETAINED) || set.has(INTERVAL_MS)
+fn is_set(reader: &KeyReader) -> bool {
+    reader.has(RETAINED) || reader.has(INTERVAL_MS)
 }
 
 /// Whether a change of `key` changes what is purged.
@@ -63,10 +65,10 @@ pub fn depends_on(key: &str) -> bool {
 
 /// The age up to which a purge keeps snapshots and logs. An operator who has set `autopurge.*` gets no default.
 /// An unusable value sets no age limit, because any guess could delete history that the operator meant to keep.
-fn history(set: &KeyReader, key: &str, default: &str) -> Duration {
-    let default = if is_set(set) { "0" } else { default };
-    set.show_default(key, default);
-    let ms = match set.text(key) {
+fn history(reader: &KeyReader, key: &str, default: &str) -> Duration {
+    let default = if is_set(reader) { "0" } else { default };
+    reader.record_default(key, default);
+    let ms = match reader.text(key) {
         // Elsewhere -1 often means "for ever".
         Some(text) if text.starts_with('-') => {
             Err(ConfigError::new(format!("{key}={text} is negative"), "Write an age, such as 7d."))
@@ -75,14 +77,14 @@ fn history(set: &KeyReader, key: &str, default: &str) -> Duration {
             format!("{key}={text} could mean months or minutes"),
             "Write days, such as 30d, or minutes, such as 30m.",
         )),
-        _ => interval_ms(set, key, default),
+        _ => interval_ms(reader, key, default),
     };
-    let ms = set.or_warn(key, ms, "history of any age is kept, within its share of the disk");
+    let ms = reader.or_warn(key, ms, "history of any age is kept, within its share of the disk");
     Duration::from_millis(ms.unwrap_or(u64::MAX))
 }
 
-fn interval_ms(set: &KeyReader, key: &str, default: &str) -> Checked<u64> {
-    let text = set.text(key).unwrap_or(default);
+fn interval_ms(reader: &KeyReader, key: &str, default: &str) -> Checked<u64> {
+    let text = reader.text(key).unwrap_or(default);
     let lower = text.to_ascii_lowercase();
     let read = duration::parse::<i32>(&lower, UNITS).or_else(|| duration::parse(&(lower + "h"), UNITS));
     read.map(|(count, unit)| u64::try_from(count).unwrap_or(0) * unit.as_millis() as u64).ok_or_else(|| {

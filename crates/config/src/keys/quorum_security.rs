@@ -1,4 +1,5 @@
-//! The keys that protect the ports between servers (rows A27, A28, O28, O34, O65). Files that they name are not read here.
+//! The keys of TLS and SASL between servers (rows A27, A28, O28, O34, O65). The files that they name are not
+//! read here. `row.rs` explains the syntax of `rows!`.
 
 use super::parse::{Checked, boolean, text_or};
 use super::row::{ConfigKey, FILE, KeyReader, rows};
@@ -17,14 +18,14 @@ rows! {
     SERVER_SECTION: String = FILE "quorum.auth.server.saslLoginContext", text_or("QuorumServer");
 }
 
-/// Whether servers speak TLS with each other, and how. The AdminServer speaks it by the same keys.
+/// The TLS settings between servers. The AdminServer uses the same keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuorumTls {
     /// `sslQuorum`: outgoing connections use TLS, and incoming ones must too unless `is_unified`.
     pub is_on: bool,
     /// `portUnification`: both TLS and plain connections are accepted.
     pub is_unified: bool,
-    /// `ssl.quorum.*`. A mistake in them stops only a server that needs them.
+    /// `ssl.quorum.*`, or their error. The error stops only a server that needs these keys.
     keys: Result<TlsKeys, ConfigError>,
     /// Whether `ssl.quorum.enabledProtocols` is set.
     lists_versions: bool,
@@ -41,17 +42,17 @@ pub struct QuorumTls {
 }
 
 impl QuorumTls {
-    /// A standalone server has no port that `sslQuorum` would protect.
-    pub(crate) fn read(set: &KeyReader, is_distributed: bool) -> Checked<Self> {
-        let (is_on, is_unified) = (set.get(TLS), set.get(UNIFIED));
-        let keys = TlsKeys::read(set, QUORUM_PREFIX);
-        let (incoming, outgoing) = (keys.clone().incoming(set), keys.clone().outgoing(set));
-        let as_client = TlsKeys::read(set, "ssl.").outgoing(set);
-        // Up to Apache 3.9.5 and zkfast 0.2, fips-mode=false was the way to turn it on.
-        let is_asked = |key: ConfigKey<bool>| set.is_true(&[QUORUM_PREFIX, key.name].concat());
+    /// Invalid keys are an error only for a member with `sslQuorum`. A standalone server has no quorum port.
+    pub(crate) fn read(reader: &KeyReader, is_distributed: bool) -> Checked<Self> {
+        let (is_on, is_unified) = (reader.get(TLS), reader.get(UNIFIED));
+        let keys = TlsKeys::read(reader, QUORUM_PREFIX);
+        let (incoming, outgoing) = (keys.clone().incoming(reader), keys.clone().outgoing(reader));
+        let as_client = TlsKeys::read(reader, "ssl.").outgoing(reader);
+        // Up to Apache 3.9.5 and zkfast 0.2, `fips-mode=false` was the way to turn hostname verification on.
+        let is_asked = |key: ConfigKey<bool>| reader.is_true(&[QUORUM_PREFIX, key.name].concat());
         let requires_host_checks =
-            !set.get(FIPS_MODE) || is_asked(tls::VERIFIES_CALLED) || is_asked(tls::VERIFIES_CALLERS);
-        let keys = match keys.check_wishes(set).map(|()| keys) {
+            !reader.get(FIPS_MODE) || is_asked(tls::VERIFIES_SERVERS) || is_asked(tls::VERIFIES_CLIENTS);
+        let keys = match keys.check_revocation(reader).map(|()| keys) {
             Err(error) if is_on && is_distributed => return Err(error),
             keys => keys.map_err(|error| ConfigError::new(error.what, error.fix)),
         };
@@ -59,24 +60,21 @@ impl QuorumTls {
             is_on,
             is_unified,
             keys,
-            lists_versions: set.under(QUORUM_PREFIX, tls::VERSIONS).is_some(),
+            lists_versions: reader.under(QUORUM_PREFIX, tls::VERSIONS).is_some(),
             incoming,
             outgoing,
             as_client,
-            has_secure_port_key: tls::has_secure_port_key(set),
+            has_secure_port_key: tls::has_secure_port_key(reader),
             requires_host_checks,
         };
         if is_on && is_distributed {
-            tls.keys_between_servers().map_err(|error| set.blame(TLS.name, error))?;
+            tls.keys_between_servers().map_err(|error| reader.at_key(TLS.name, error))?;
         }
         Ok(tls)
     }
 
     /// The `ssl.quorum.*` settings for a port. `enabled_by` is the key that enables TLS on it, and `client_auth` is its policy for
     /// client certificates.
-    ///
-    /// # Errors
-    /// If one of them is malformed, or a store that is needed is not named.
     pub(crate) fn keys_for(&self, enabled_by: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
         let keys = TlsKeys { client_auth, ..self.keys.clone()? };
         keys.check_key_store(enabled_by)?;
@@ -91,20 +89,15 @@ impl QuorumTls {
         Ok(keys)
     }
 
-    /// The same for the AdminServer. `JettyAdminServer` obeys `enabledProtocols` and `ciphersuites`, but neither `protocol` nor
-    /// `server.trustStore`.
-    ///
-    /// # Errors
-    /// As [`Self::keys_for`].
+    /// The `ssl.quorum.*` settings for the AdminServer. `JettyAdminServer` obeys `enabledProtocols` and
+    /// `ciphersuites`, but neither `protocol` nor `server.trustStore`.
     pub fn keys_for_admin(&self, enabled_by: &str, client_auth: ClientAuth) -> Result<TlsKeys, ConfigError> {
         let keys = self.keys_for(enabled_by, client_auth)?;
         Ok(if self.lists_versions { keys } else { TlsKeys { speaks_1_2: true, speaks_1_3: true, ..keys } })
     }
 
-    /// The same for incoming connections on the election port and the quorum port.
-    ///
-    /// # Errors
-    /// As [`Self::keys_for`]. A trust store is always needed: the server that is called shows a certificate.
+    /// The `ssl.quorum.*` settings for incoming connections on the election port and the quorum port. A trust
+    /// store is always required, because outgoing connections verify the peer's certificate.
     pub fn keys_between_servers(&self) -> Result<TlsKeys, ConfigError> {
         self.keys_for(if self.is_on { TLS.name } else { UNIFIED.name }, ClientAuth::Need)?;
         Ok(self.incoming.clone())
@@ -114,7 +107,6 @@ impl QuorumTls {
 /// The rollout stage of SASL between servers. Each stage includes the earlier ones and interoperates with the adjacent stages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum SaslStage {
-    /// Not at all.
     Off,
     /// `quorum.auth.enableSasl`: callers may log in.
     Offered,
@@ -124,10 +116,8 @@ pub enum SaslStage {
     Required,
 }
 
-/// `quorum.auth.*`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuorumSasl {
-    /// The stage of the SASL rollout.
     pub stage: SaslStage,
     /// `quorum.auth.kerberos.servicePrincipal`: the expected principal of the remote server; `_HOST` is replaced by its host.
     pub service_principal: String,
@@ -138,26 +128,26 @@ pub struct QuorumSasl {
 }
 
 impl QuorumSasl {
-    pub(crate) fn read(set: &KeyReader) -> Result<Self, ConfigError> {
+    pub(crate) fn read(reader: &KeyReader) -> Result<Self, ConfigError> {
         let (mut stage, mut skipped) = (SaslStage::Off, None);
         for (row, next) in
             [(OFFERED, SaslStage::Offered), (USED, SaslStage::Used), (REQUIRED, SaslStage::Required)]
         {
             let key = row.name;
-            match (set.get(row), skipped) {
+            match (reader.get(row), skipped) {
                 (false, _) => skipped = skipped.or(Some(key)),
                 (true, None) => stage = next,
                 (true, Some(skipped)) => {
                     let fix = format!("Set {skipped}=true, on every server, first.");
-                    return Err(set.error(key, format!("{key}=true, but {skipped} is not"), fix));
+                    return Err(reader.error(key, format!("{key}=true, but {skipped} is not"), fix));
                 }
             }
         }
         Ok(Self {
             stage,
-            service_principal: set.get(PRINCIPAL),
-            learner_section: set.get(LEARNER_SECTION),
-            server_section: set.get(SERVER_SECTION),
+            service_principal: reader.get(PRINCIPAL),
+            learner_section: reader.get(LEARNER_SECTION),
+            server_section: reader.get(SERVER_SECTION),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The keys of the server log and the audit log (O107).
+//! The keys of the server log and the audit log (O107). `row.rs` explains the syntax of `rows!`.
 
 use super::parse::{boolean, int, non_empty_or};
 use super::row::{EITHER, KeyReader, rows};
@@ -13,39 +13,33 @@ rows! {
     LOG_LEVEL: Option<&'static str> = EITHER "logLevel", log_level(), reloads;
 }
 
-/// The settings of the server log and the audit log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReportKeys {
-    /// `auditlog.file`, if `audit.enable` is `true`: beside the other logs unless it is absolute.
+    /// `auditlog.file`, if `audit.enable` is `true`. A relative path is in the directory of the other logs.
     pub audit: Option<PathBuf>,
-    /// `request.warningthresholdms`: a request that took longer is logged with where its time went; 0 for none.
+    /// `request.warningthresholdms`: a slower request is logged with the time of each stage; 0 turns that
+    /// off.
     pub slow_request_ms: u32,
-    /// `logLevel`.
     pub log_level: Option<&'static str>,
 }
 
 impl ReportKeys {
-    pub(crate) fn read(set: &KeyReader) -> Self {
+    pub(crate) fn read(reader: &KeyReader) -> Self {
         Self {
-            audit: set.get(AUDIT).then(|| set.get(AUDIT_FILE)),
-            slow_request_ms: set.get(SLOW_REQUEST_MS),
-            log_level: set.get(LOG_LEVEL),
+            audit: reader.get(AUDIT).then(|| reader.get(AUDIT_FILE)),
+            slow_request_ms: reader.get(SLOW_REQUEST_MS),
+            log_level: reader.get(LOG_LEVEL),
         }
     }
 }
 
-fn log_level(set: &KeyReader, key: &str) -> Option<&'static str> {
-    let text = set.non_empty(key)?;
-    let level = ["error", "warn", "info", "debug", "trace"]
-        .into_iter()
-        .find(|level| level.eq_ignore_ascii_case(text));
+fn log_level(reader: &KeyReader, key: &str) -> Option<&'static str> {
+    let text = reader.non_empty(key)?;
+    let levels = ["error", "warn", "info", "debug", "trace"];
+    let level = levels.into_iter().find(|level| level.eq_ignore_ascii_case(text));
     if level.is_none() {
-        set.warn(
-            key,
-            format!(
-                "{key}={text} is not a log level, and has no effect. Write error, warn, info, debug or trace."
-            ),
-        );
+        let fix = "Write error, warn, info, debug or trace.";
+        reader.warn(key, format!("{key}={text} is not a log level, and has no effect. {fix}"));
     }
     level
 }

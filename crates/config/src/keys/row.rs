@@ -1,11 +1,14 @@
-//! The row that defines a key, and the reader that evaluates rows.
+//! Defines the keys of `zoo.cfg`, and reads their values. Each key is one **row** of the macro `rows!`:
 //!
 //! ```text
 //! CONNECTIONS_MAX: u32 = EITHER "maxCnxns", int(0, 0), reloads, listed;
 //! ```
 //!
-//! A row has a constant and its type, the scope and the name, a parser with its default and bounds, and options, which are methods
-//! of [`KeyRow`]. A parser is any function whose first two parameters are the [`KeyReader`] and the key's full name.
+//! 1. `CONNECTIONS_MAX: u32` declares a [`ConfigKey`], with which [`KeyReader::get`] returns a `u32`.
+//! 2. `EITHER` is the scope: the key may be set in `zoo.cfg` (`FILE`), by a Java flag (`FLAG`), or by both.
+//! 3. `int(0, 0)` is the parser, here with a default and a minimum. A parser is any function whose first two
+//!    parameters are the [`KeyReader`] and the key's full name. The shared ones are in `parse.rs`.
+//! 4. `reloads, listed` are options. Each is a method of [`KeyRow`].
 
 use super::Way;
 use crate::{
@@ -30,9 +33,9 @@ pub(super) const FLAG: KeyScope = &[("", Way::Flag)];
 macro_rules! rows {
     ($($id:ident: $type:ty = $scope:ident $name:literal, $parser:ident($($argument:expr),*) $(, $option:ident $($text:literal)?)*;)*) => {
         $(pub const $id: super::row::ConfigKey<$type> =
-            super::row::ConfigKey { name: $name, parse: |set, key| $parser(set, key, $($argument),*) };)*
+            super::row::ConfigKey { name: $name, parse: |reader, key| $parser(reader, key, $($argument),*) };)*
         pub(crate) const ROWS: &[super::row::KeyRow] =
-            &[$(super::row::KeyRow::new($scope, $name, |set, key| _ = ($id.parse)(set, key))$(.$option($($text)?))*),*];
+            &[$(super::row::KeyRow::new($scope, $name, |reader, key| _ = ($id.parse)(reader, key))$(.$option($($text)?))*),*];
     };
 }
 pub(super) use rows;
@@ -44,20 +47,20 @@ pub struct ConfigKey<T> {
     pub(super) parse: fn(&KeyReader, &str) -> T,
 }
 
-/// How a key protects.
+/// How a key restricts access. `guard.rs` uses it to handle a mistyped setting of the key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Guard {
     /// A switch that protects if it has this value.
     Switch(bool),
-    /// A listen address. Each one but the wildcard protects.
+    /// A listen address. Every address but the wildcard restricts access.
     Address,
-    /// A list or a file that narrows what is allowed.
+    /// A list or a file that restricts what is allowed.
     Limit,
-    /// A list. Without it, least is allowed; but the words of a comment would become entries.
+    /// A list that allows more than the default. The words of a trailing comment would become entries.
     Permit,
 }
 
-/// A row without its type.
+/// A row without the type of its value, so that all rows fit into one table.
 pub(crate) struct KeyRow {
     scope: KeyScope,
     pub(crate) name: &'static str,
@@ -90,42 +93,42 @@ impl KeyRow {
         }
     }
 
-    /// See [`Guard::Switch`].
+    /// The key is a switch that restricts access if it has this `value`.
     pub(super) const fn protects_if(self, value: bool) -> Self {
         Self { guard: Some(Guard::Switch(value)), ..self }
     }
 
-    /// See [`Guard::Address`].
+    /// The key is a listen address.
     pub(super) const fn binds(self) -> Self {
         Self { guard: Some(Guard::Address), ..self }
     }
 
-    /// See [`Guard::Limit`].
+    /// The key is a list or a file that restricts what is allowed.
     pub(super) const fn limits(self) -> Self {
         Self { guard: Some(Guard::Limit), ..self }
     }
 
-    /// The same, only for the keys with this ending.
+    /// Like `limits`, but only for the row's keys with this ending.
     pub(super) const fn limits_as(self, guarded_ending: &'static str) -> Self {
         Self { guarded_ending, ..self.limits() }
     }
 
-    /// See [`Guard::Permit`].
+    /// The key is a list that allows more than the default.
     pub(super) const fn permits(self) -> Self {
         Self { guard: Some(Guard::Permit), ..self }
     }
 
-    /// Its protection cannot lock out a client of the client ports.
+    /// Turning this protection on cannot lock out a client of the client ports.
     pub(super) const fn spares_clients(self) -> Self {
         Self { spares_clients: true, ..self }
     }
 
-    /// Its port is closed unless this key is set.
+    /// The port that the key protects is closed unless `key` is set.
     pub(super) const fn needs(self, key: &'static str) -> Self {
         Self { needed_key: Some(key), ..self }
     }
 
-    /// It protects nothing on a standalone server.
+    /// The key protects nothing on a standalone server.
     pub(super) const fn needs_peers(self) -> Self {
         Self { needs_peers: true, ..self }
     }
@@ -140,7 +143,7 @@ impl KeyRow {
         Self { is_listed: true, ..self }
     }
 
-    /// The same, with `text` in place of the parser's default.
+    /// Like `listed`, but shows `text` instead of the parser's default.
     pub(super) const fn listed_as(self, text: &'static str) -> Self {
         Self { default_text: Some(text), ..self.listed() }
     }
@@ -150,7 +153,7 @@ impl KeyRow {
     }
 }
 
-/// What the parsers report beside their values.
+/// The warnings, errors and effective values that the parsers have recorded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyReport {
     pub(crate) warnings: Vec<ConfigWarning>,
@@ -196,8 +199,9 @@ impl<'a> KeyReader<'a> {
         (key.parse)(self, &name)
     }
 
-    /// Validates the rows that no view has read. Keys under a prefix are left out: they count only for a port that uses them.
-    pub(crate) fn validate_rest(&self) {
+    /// Runs the parsers of the keys that have not been read, for their warnings. Keys under a prefix are left
+    /// out, because they count only for a port that uses them.
+    pub(crate) fn validate_unread(&self) {
         for row in super::rows().filter(|row| matches!(row.scope, [("", _)])) {
             if !self.report.borrow().evaluated.contains(row.name) {
                 (row.validate)(self, row.name);
@@ -209,16 +213,16 @@ impl<'a> KeyReader<'a> {
         self.report.into_inner()
     }
 
-    /// Records `value` as the effective value.
-    pub(super) fn using<T: Display>(&self, key: &str, value: T) -> T {
+    /// Records `value` as the effective value of `key`, and returns it.
+    pub(super) fn record<T: Display>(&self, key: &str, value: T) -> T {
         self.report.borrow_mut().used.insert(key.to_owned(), value.to_string());
         value
     }
 
     /// Records a default that depends on other keys.
-    pub(super) fn show_default(&self, key: &str, text: impl Display) {
+    pub(super) fn record_default(&self, key: &str, text: impl Display) {
         if self.text(key).is_none() {
-            self.using(key, text);
+            self.record(key, text);
         }
     }
 

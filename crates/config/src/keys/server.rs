@@ -1,4 +1,4 @@
-//! The keys of the client port, of sessions and of the tree.
+//! The keys of the client port, of sessions and of the tree. `row.rs` explains the syntax of `rows!`.
 
 use super::parse::{Checked, boolean, count, int, long, non_empty, number, or_refuse, or_warn, port};
 use super::row::{EITHER, FILE, FLAG, KeyReader, rows};
@@ -42,7 +42,7 @@ pub struct ListenKeys {
     pub host: Option<String>,
     /// `clientPortAddress`, if `host` comes from the server line and is spelt differently. Both must resolve
     /// to one address.
-    pub host_too: Option<String>,
+    pub alternate_host: Option<String>,
     /// `-Djava.net.preferIPv4Stack`: no IPv6 for clients.
     pub ipv4_only: bool,
     /// `-Djava.net.preferIPv6Addresses`: a host name resolves to its first IPv6 address, not IPv4 address.
@@ -52,14 +52,14 @@ pub struct ListenKeys {
 }
 
 impl ListenKeys {
-    pub(crate) fn read(set: &KeyReader) -> Self {
+    pub(crate) fn read(reader: &KeyReader) -> Self {
         Self {
-            port: set.get(CLIENT_PORT),
-            host: set.get(CLIENT_HOST),
-            host_too: None,
-            ipv4_only: set.get(IPV4_ONLY),
-            prefers_ipv6: set.get(PREFERS_IPV6),
-            backlog: set.get(LISTEN_BACKLOG),
+            port: reader.get(CLIENT_PORT),
+            host: reader.get(CLIENT_HOST),
+            alternate_host: None,
+            ipv4_only: reader.get(IPV4_ONLY),
+            prefers_ipv6: reader.get(PREFERS_IPV6),
+            backlog: reader.get(LISTEN_BACKLOG),
         }
     }
 }
@@ -67,7 +67,6 @@ impl ListenKeys {
 /// The tick and the timeouts of sessions.
 #[derive(Clone, Debug)]
 pub struct SessionKeys {
-    /// `tickTime`.
     pub tick_ms: u32,
     /// `minSessionTimeout`, 2 ticks unless set.
     pub timeout_ms_min: u32,
@@ -80,11 +79,12 @@ pub struct SessionKeys {
 }
 
 impl SessionKeys {
-    pub(crate) fn read(set: &KeyReader) -> Checked<Self> {
-        let (tick_ms, min, max) = (set.get(TICK_MS), set.get(SESSION_MS_MIN), set.get(SESSION_MS_MAX));
+    pub(crate) fn read(reader: &KeyReader) -> Checked<Self> {
+        let (tick_ms, min, max) =
+            (reader.get(TICK_MS), reader.get(SESSION_MS_MIN), reader.get(SESSION_MS_MAX));
         if min > max {
-            return Err(set.error(
-                if set.has(SESSION_MS_MIN) { SESSION_MS_MIN.name } else { SESSION_MS_MAX.name },
+            return Err(reader.error(
+                if reader.has(SESSION_MS_MIN) { SESSION_MS_MIN.name } else { SESSION_MS_MAX.name },
                 format!("minSessionTimeout is {min} ms, more than maxSessionTimeout, which is {max} ms"),
                 format!("Unset, they are 2 and 20 times tickTime={tick_ms}. Set both so that min <= max."),
             ));
@@ -93,13 +93,12 @@ impl SessionKeys {
             tick_ms,
             timeout_ms_min: min,
             timeout_ms_max: max,
-            sessionless_timeout_ms: set.get(SESSIONLESS_MS),
-            expires_ahead: set.get(protection::EXPIRES_AHEAD),
+            sessionless_timeout_ms: reader.get(SESSIONLESS_MS),
+            expires_ahead: reader.get(protection::EXPIRES_AHEAD),
         })
     }
 }
 
-/// The limits on connections and requests.
 #[derive(Clone, Debug)]
 pub struct LimitKeys {
     /// `jute.maxbuffer`: bytes of the largest request packet.
@@ -113,21 +112,20 @@ pub struct LimitKeys {
     /// `globalOutstandingLimit`: unanswered requests of one client core. Above it, only connections without
     /// such a request are read (O40).
     pub outstanding: u32,
-    /// `multiRead.*`.
     pub multi_read: MultiReadLimits,
 }
 
 impl LimitKeys {
-    pub(crate) fn read(set: &KeyReader) -> Self {
+    pub(crate) fn read(reader: &KeyReader) -> Self {
         Self {
-            frame_bytes: set.get(FRAME_BYTES),
-            answers_oversized: set.get(client_limits::ANSWERS_OVERSIZED),
-            connections_per_host: set.get(HOST_CONNECTIONS_MAX).max(0).unsigned_abs(),
-            connections: set.get(CONNECTIONS_MAX),
-            outstanding: set.get(OUTSTANDING_MAX),
+            frame_bytes: reader.get(FRAME_BYTES),
+            answers_oversized: reader.get(client_limits::ANSWERS_OVERSIZED),
+            connections_per_host: reader.get(HOST_CONNECTIONS_MAX).max(0).unsigned_abs(),
+            connections: reader.get(CONNECTIONS_MAX),
+            outstanding: reader.get(OUTSTANDING_MAX),
             multi_read: MultiReadLimits {
-                operations: set.get(client_limits::MULTI_READ_OPS),
-                bytes: set.get(client_limits::MULTI_READ_BYTES),
+                operations: reader.get(client_limits::MULTI_READ_OPS),
+                bytes: reader.get(client_limits::MULTI_READ_BYTES),
             },
         }
     }
@@ -140,30 +138,28 @@ pub struct TreeKeys {
     pub extended_types: bool,
     /// `enforceQuota`: writes that exceed a hard quota are rejected.
     pub enforce_quota: bool,
-    /// `-Dznode.container.checkIntervalMs`.
     pub container_check_interval_ms: u32,
-    /// `-Dznode.container.maxPerMinute`.
     pub container_deletes_per_minute_max: u32,
     /// `-Dznode.container.maxNeverUsedIntervalMs`; 0 keeps containers that never had a child.
     pub container_never_used_ms_max: i64,
 }
 
 impl TreeKeys {
-    pub(crate) fn read(set: &KeyReader) -> Self {
+    pub(crate) fn read(reader: &KeyReader) -> Self {
         Self {
-            extended_types: set.get(EXTENDED_TYPES),
-            enforce_quota: set.get(ENFORCE_QUOTA),
-            container_check_interval_ms: set.get(CONTAINER_CHECK_MS),
-            container_deletes_per_minute_max: set.get(CONTAINER_DELETES_MAX),
-            container_never_used_ms_max: set.get(CONTAINER_UNUSED_MS),
+            extended_types: reader.get(EXTENDED_TYPES),
+            enforce_quota: reader.get(ENFORCE_QUOTA),
+            container_check_interval_ms: reader.get(CONTAINER_CHECK_MS),
+            container_deletes_per_minute_max: reader.get(CONTAINER_DELETES_MAX),
+            container_never_used_ms_max: reader.get(CONTAINER_UNUSED_MS),
         }
     }
 }
 
-fn client_host(set: &KeyReader, key: &str) -> Option<String> {
-    let host = non_empty(set, key);
-    if host.is_some() && set.get(CLIENT_PORT).is_none() {
-        set.warn(
+fn client_host(reader: &KeyReader, key: &str) -> Option<String> {
+    let host = non_empty(reader, key);
+    if host.is_some() && reader.get(CLIENT_PORT).is_none() {
+        reader.warn(
             key,
             format!("{key} is set but clientPort is not. Add clientPort=2181, or remove the line."),
         );
@@ -171,11 +167,12 @@ fn client_host(set: &KeyReader, key: &str) -> Option<String> {
     host
 }
 
-/// Leases rest on the session timeouts, which follow from the tick, so none of the three is guessed.
-fn tick_ms(set: &KeyReader, key: &str, default: u32) -> Checked<u32> {
-    match count(set, key, default)? {
+/// An invalid tick stops the start, because leases depend on the session timeouts, which follow from the
+/// tick. An invalid session timeout stops it too.
+fn tick_ms(reader: &KeyReader, key: &str, default: u32) -> Checked<u32> {
+    match count(reader, key, default)? {
         tick_ms @ 1..=limits::TICK_MS_MAX => Ok(tick_ms),
-        tick_ms => Err(set.error(
+        tick_ms => Err(reader.error(
             key,
             format!("{key}={tick_ms} is not from 1 to {} ms", limits::TICK_MS_MAX),
             "Write the length of a tick in milliseconds, such as tickTime=2000.",
@@ -183,15 +180,15 @@ fn tick_ms(set: &KeyReader, key: &str, default: u32) -> Checked<u32> {
     }
 }
 
-fn timeout_ms(set: &KeyReader, key: &str, default_ticks: u32) -> u32 {
-    let default_ms = set.get(TICK_MS) * default_ticks;
-    set.using(key, u32::try_from(or_refuse(set, key, number, -1)).unwrap_or(default_ms))
+fn timeout_ms(reader: &KeyReader, key: &str, default_ticks: u32) -> u32 {
+    let default_ms = reader.get(TICK_MS) * default_ticks;
+    reader.record(key, u32::try_from(or_refuse(reader, key, number, -1)).unwrap_or(default_ms))
 }
 
-fn frame_bytes(set: &KeyReader, key: &str, default: u32) -> u32 {
-    let bytes = long(set, key, default, limits::FRAME_BYTES_MIN.into()..=limits::FRAME_BYTES_MAX.into());
-    if set.origin(key).is_some_and(|origin| !matches!(origin, Origin::Flag { name, .. } if name == key)) {
-        set.warn(key, format!(
+fn frame_bytes(reader: &KeyReader, key: &str, default: u32) -> u32 {
+    let bytes = long(reader, key, default, limits::FRAME_BYTES_MIN.into()..=limits::FRAME_BYTES_MAX.into());
+    if reader.origin(key).is_some_and(|origin| !matches!(origin, Origin::Flag { name, .. } if name == key)) {
+        reader.warn(key, format!(
             "{key}: obeyed here, but Apache ignores it in zoo.cfg and takes it only as -D{key} in JVMFLAGS; clients have a limit \
              of their own."
         ));
@@ -199,11 +196,11 @@ fn frame_bytes(set: &KeyReader, key: &str, default: u32) -> u32 {
     bytes
 }
 
-fn whitelist(set: &KeyReader, key: &str) -> Whitelist {
-    let whitelist = Whitelist::parse(set.text(key), set.get(member::READ_ONLY_MODE));
+fn whitelist(reader: &KeyReader, key: &str) -> Whitelist {
+    let whitelist = Whitelist::parse(reader.text(key), reader.get(member::READ_ONLY_MODE));
     let unknown: Vec<String> = whitelist.unknown().map(|word| format!("'{word}'")).collect();
     if !unknown.is_empty() {
-        set.warn(key, format!(
+        reader.warn(key, format!(
             "{key} allows {}, which is not a four-letter command. Write the commands with commas between them and nothing around \
              them, such as srvr,ruok,mntr.",
             unknown.join(" and ")
@@ -214,18 +211,18 @@ fn whitelist(set: &KeyReader, key: &str) -> Whitelist {
 
 /// Apache's default, which many files spell out, is treated as unset: it is meant for a whole server that processes each
 /// connection's requests one at a time.
-fn outstanding(set: &KeyReader, key: &str, default: u32) -> u32 {
+fn outstanding(reader: &KeyReader, key: &str, default: u32) -> u32 {
     const APACHE_DEFAULT: u32 = 1000;
-    match int(set, key, default, 1) {
-        APACHE_DEFAULT => set.using(key, default),
+    match int(reader, key, default, 1) {
+        APACHE_DEFAULT => reader.record(key, default),
         chosen => chosen,
     }
 }
 
-fn memory_limit(set: &KeyReader, key: &str) -> MemoryLimit {
-    match or_refuse(set, key, MemoryLimit::choose, MemoryLimit::of_host()) {
+fn memory_limit(reader: &KeyReader, key: &str) -> MemoryLimit {
+    match or_refuse(reader, key, MemoryLimit::choose, MemoryLimit::of_host()) {
         as_written @ MemoryLimit::Configured(_) => as_written,
-        other => set.using(key, other),
+        other => reader.record(key, other),
     }
 }
 
@@ -236,7 +233,7 @@ pub fn literal(host: &str) -> Option<IpAddr> {
     bare.parse().ok().map(|address: IpAddr| address.to_canonical())
 }
 
-/// Does `host` stand for all addresses of the machine?
+/// Whether `host` is a wildcard, which stands for all addresses of the machine.
 pub fn is_any(host: &str) -> bool {
     literal(host).is_some_and(|address| address.is_unspecified())
 }

@@ -1,4 +1,5 @@
-//! The keys of the data directories, the transaction log and snapshots.
+//! The keys of the data directories, the transaction log and snapshots. `row.rs` explains the syntax of
+//! `rows!`.
 
 use super::log_writes::{self, LogWay, SnapshotMethod};
 use super::parse::{Checked, boolean, int, long, or_warn, switch, yes_or_no};
@@ -28,7 +29,6 @@ rows! {
 /// The settings of the transaction log and of snapshots.
 #[derive(Clone, Debug)]
 pub struct StorageKeys {
-    /// `datadir.autocreate`.
     pub create_data_dir: bool,
     /// `db.autocreate`: a member without data starts a new database, even without a file `initialize`.
     pub create_database: bool,
@@ -50,78 +50,73 @@ pub struct StorageKeys {
     pub flush_warning_ms: u32,
     /// `snapshot.trust.empty`: start without any snapshot beside existing logs.
     pub trust_empty_snapshot: bool,
-    /// `snapshot.compression.method`.
     pub snapshot_method: SnapshotMethod,
-    /// `digest.enabled`.
     pub digest_enabled: bool,
-    /// `autoRepair`.
     pub auto_repair: bool,
 }
 
 /// Which of the keys whose default differs from Apache's are set explicitly.
 #[derive(Clone, Copy, Debug)]
 pub struct SizesSet {
-    /// `snapCount`.
     pub snap_count: bool,
-    /// `snapSizeLimitInKb`.
     pub snap_log: bool,
-    /// `preAllocSize`.
     pub prealloc: bool,
 }
 
 impl StorageKeys {
-    pub(crate) fn read(set: &KeyReader) -> Self {
+    pub(crate) fn read(reader: &KeyReader) -> Self {
         Self {
             is_set: SizesSet {
-                snap_count: set.has(SNAP_COUNT),
-                snap_log: set.has(SNAP_LOG_KIB),
-                prealloc: set.has(PREALLOC_KIB),
+                snap_count: reader.has(SNAP_COUNT),
+                snap_log: reader.has(SNAP_LOG_KIB),
+                prealloc: reader.has(PREALLOC_KIB),
             },
-            snap_count: set.get(SNAP_COUNT),
-            snap_log_kib: set.get(SNAP_LOG_KIB),
-            prealloc_kib: set.get(PREALLOC_KIB),
-            log_file_kib_max: set.get(LOG_FILE_KIB_MAX),
-            log_way: set.get(log_writes::LOG_WRITER),
-            flush_warning_ms: set.get(FLUSH_WARNING_MS),
-            trust_empty_snapshot: set.get(TRUST_EMPTY),
-            snapshot_method: set.get(log_writes::COMPRESSION),
-            digest_enabled: set.get(DIGEST),
-            auto_repair: set.get(AUTO_REPAIR),
-            create_data_dir: set.get(CREATE_DATA_DIR),
-            create_database: set.get(CREATE_DATABASE),
-            force_sync: set.get(FORCE_SYNC),
+            snap_count: reader.get(SNAP_COUNT),
+            snap_log_kib: reader.get(SNAP_LOG_KIB),
+            prealloc_kib: reader.get(PREALLOC_KIB),
+            log_file_kib_max: reader.get(LOG_FILE_KIB_MAX),
+            log_way: reader.get(log_writes::LOG_WRITER),
+            flush_warning_ms: reader.get(FLUSH_WARNING_MS),
+            trust_empty_snapshot: reader.get(TRUST_EMPTY),
+            snapshot_method: reader.get(log_writes::COMPRESSION),
+            digest_enabled: reader.get(DIGEST),
+            auto_repair: reader.get(AUTO_REPAIR),
+            create_data_dir: reader.get(CREATE_DATA_DIR),
+            create_database: reader.get(CREATE_DATABASE),
+            force_sync: reader.get(FORCE_SYNC),
         }
     }
 }
 
-fn directory(set: &KeyReader, key: &str) -> Option<PathBuf> {
-    set.text(key).map(spaced_path::resolve).filter(|path| !path.is_empty()).map(PathBuf::from)
+fn directory(reader: &KeyReader, key: &str) -> Option<PathBuf> {
+    reader.text(key).map(spaced_path::resolve).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
-/// Reports a directory that only an earlier release would have chosen. Fails if Apache's has data too.
-fn check_spaces(set: &KeyReader, key: &str, used: &Path) -> Checked<()> {
+/// Warns if the directory in use is the trimmed name that zkfast up to 0.3.0 chose, and not Apache's (see
+/// `spaced_path.rs`). Fails if both directories have data.
+fn check_spaces(reader: &KeyReader, key: &str, used: &Path) -> Checked<()> {
     let is_trimmed = |value: &&str| value.trim() != *value && used == Path::new(value.trim());
-    let Some(value) = set.text(key).filter(is_trimmed) else { return Ok(()) };
-    let (apaches, trimmed) = (escaped(value), escaped(value.trim()));
-    let problem = format!("for Apache, {key} is {apaches}, but zkfast up to 0.3.0 has used {trimmed}");
+    let Some(value) = reader.text(key).filter(is_trimmed) else { return Ok(()) };
+    let (untrimmed, trimmed) = (escaped(value), escaped(value.trim()));
+    let problem = format!("for Apache, {key} is {untrimmed}, but zkfast up to 0.3.0 has used {trimmed}");
     if spaced_path::is_ambiguous(value) {
         let fix = "Compare them with zkfast verify, and move the wrong one aside.";
-        return Err(set.error(key, format!("{problem}, and both directories have data"), fix));
+        return Err(reader.error(key, format!("{problem}, and both directories have data"), fix));
     }
-    set.warn(key, format!("{problem}. That data stays in use. Before a rollback, set {key}={trimmed}"));
+    reader.warn(key, format!("{problem}. That data stays in use. Before a rollback, set {key}={trimmed}"));
     Ok(())
 }
 
 /// `dataDir`, unless `data_dir` replaces it, and `dataLogDir`.
-pub(crate) fn directories(set: &KeyReader, data_dir: Option<&Path>) -> Checked<(PathBuf, PathBuf)> {
-    let missing = || set.missing(DATA_DIR.name, "Add a line such as dataDir=/var/lib/zookeeper.");
-    let data_dir = data_dir.map(Path::to_path_buf).or(set.get(DATA_DIR)).ok_or_else(missing)?;
-    let log_dir = set.get(LOG_DIR).unwrap_or_else(|| data_dir.clone());
-    set.show_default(LOG_DIR.name, log_dir.display());
+pub(crate) fn directories(reader: &KeyReader, data_dir: Option<&Path>) -> Checked<(PathBuf, PathBuf)> {
+    let missing = || reader.missing(DATA_DIR.name, "Add a line such as dataDir=/var/lib/zookeeper.");
+    let data_dir = data_dir.map(Path::to_path_buf).or(reader.get(DATA_DIR)).ok_or_else(missing)?;
+    let log_dir = reader.get(LOG_DIR).unwrap_or_else(|| data_dir.clone());
+    reader.record_default(LOG_DIR.name, log_dir.display());
     for (key, dir) in [(DATA_DIR.name, &data_dir), (LOG_DIR.name, &log_dir)] {
-        check_spaces(set, key, dir)?;
-        if dir.is_relative() && set.text(key).is_some() {
-            set.warn(key, format!("{key}={} is relative to the working directory.", dir.display()));
+        check_spaces(reader, key, dir)?;
+        if dir.is_relative() && reader.text(key).is_some() {
+            reader.warn(key, format!("{key}={} is relative to the working directory.", dir.display()));
         }
     }
     Ok((data_dir, log_dir))

@@ -1,5 +1,5 @@
-//! The keys of TLS for clients (rows A7, A24, O10, O61, O64, O66): ports, the server certificate and client authentication.
-//! Files that they name are not read here.
+//! The keys of TLS for clients (rows A7, A24, O10, O61, O64, O66): ports, the server certificate and client
+//! authentication. The files that they name are not read here. `row.rs` explains the syntax of `rows!`.
 
 use super::parse::{Checked, boolean, int, meaning, non_empty, one_of, or_refuse, port, text_or};
 use super::row::{ConfigKey, EITHER, FILE, FLAG, KeyReader, KeyScope, rows};
@@ -23,12 +23,13 @@ rows! {
     DETECTION_MS: u32 = SSL "handshakeDetectionTimeoutMillis", int(5000, 1);
     CRL: bool = SSL "crl", boolean(false), protects_if true;
     CRL_FILE: Option<PathBuf> = SSL "crl.location", non_empty();
-    VERIFIES_CALLED: bool = SSL "hostnameVerification", boolean(true), protects_if true;
-    VERIFIES_CALLERS: bool = SSL "clientHostnameVerification", verifies_callers(), protects_if true;
-    LOOKS_UP: bool = SSL "allowReverseDnsLookup", quorum_boolean(), protects_if false;
+    VERIFIES_SERVERS: bool = SSL "hostnameVerification", boolean(true), protects_if true;
+    VERIFIES_CLIENTS: bool = SSL "clientHostnameVerification", verifies_callers(), protects_if true;
+    REVERSE_LOOKUP: bool = SSL "allowReverseDnsLookup", quorum_boolean(), protects_if false;
     NEEDS_CERTIFICATE: bool = METRICS "need.client.auth", boolean(true), protects_if true, spares_clients;
     WANTS_CERTIFICATE: bool = METRICS "want.client.auth", boolean(true);
-    // Without a separate trust store, the general one decides. Any other missing store is an error already.
+    // Only `server.trustStore.location` is guarded: if it is misspelt, the general trust store silently
+    // applies. Any other missing store is an error already.
     LOCATION: Option<PathBuf> = STORES ".location", non_empty(), limits_as "server.trustStore.location";
     PASSWORD: String = STORES ".password", text_or("");
     PASSWORD_PATH: Option<PathBuf> = STORES ".passwordPath", non_empty();
@@ -65,12 +66,11 @@ const CLIENT_AUTHS: &[(&str, ClientAuth)] = &[
     ("none", ClientAuth::None),
 ];
 
-/// A password. `{:?}` shows whether there is one.
+/// A password. Its `Debug` output shows only whether it is empty.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Password(String);
 
 impl Password {
-    /// The password itself.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -87,11 +87,10 @@ impl fmt::Debug for Password {
 pub struct StoreKeys {
     /// The store's key prefix, such as `ssl.keyStore`, for messages.
     pub name: String,
-    /// `.location`.
     pub location: PathBuf,
     /// `.password`, empty if there is none.
     pub password: Password,
-    /// `.passwordPath`: a file with the password, which wins.
+    /// `.passwordPath`: a file with the password. It overrides `.password`.
     pub password_path: Option<PathBuf>,
 }
 
@@ -119,18 +118,20 @@ pub struct HostChecks {
 }
 
 impl HostChecks {
-    fn read(set: &KeyReader, prefix: &str) -> Self {
+    fn read(reader: &KeyReader, prefix: &str) -> Self {
         let (of_called, of_callers) =
-            (set.under(prefix, VERIFIES_CALLED), set.under(prefix, VERIFIES_CALLERS));
+            (reader.under(prefix, VERIFIES_SERVERS), reader.under(prefix, VERIFIES_CLIENTS));
         if of_callers && !of_called {
-            let key = [prefix, VERIFIES_CALLERS.name].concat();
-            set.warn(&*key, format!("{key}=true has no effect without {prefix}hostnameVerification=true."));
+            let key = [prefix, VERIFIES_CLIENTS.name].concat();
+            reader
+                .warn(&*key, format!("{key}=true has no effect without {prefix}hostnameVerification=true."));
         }
-        Self { of_called, of_callers: of_called && of_callers, looks_up: set.under(prefix, LOOKS_UP) }
+        let looks_up = reader.under(prefix, REVERSE_LOOKUP);
+        Self { of_called, of_callers: of_called && of_callers, looks_up }
     }
 }
 
-/// How one kind of port speaks TLS.
+/// The TLS settings of one kind of port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TlsKeys {
     /// The key prefix: `ssl.`, `ssl.quorum.` or `metricsProvider.ssl.`.
@@ -139,17 +140,13 @@ pub struct TlsKeys {
     pub key_store: Option<StoreKeys>,
     /// `ssl.trustStore.*`: the trusted certificates.
     pub trust_store: Option<StoreKeys>,
-    /// `ssl.clientAuth`.
     pub client_auth: ClientAuth,
-    /// TLS 1.2 is spoken.
     pub speaks_1_2: bool,
-    /// TLS 1.3 is spoken.
     pub speaks_1_3: bool,
     /// `ssl.ciphersuites`: names as Java spells them, the best first; `None` for all.
     pub cipher_suites: Option<Vec<String>>,
     /// `ssl.handshakeDetectionTimeoutMillis`: the timeout for a client's first byte on a port where TLS is optional.
     pub detection_timeout_ms: u32,
-    /// The hostname verification settings.
     pub hosts: HostChecks,
     /// `ssl.crl.location`, where `ssl.crl` is true: a file with the authorities' lists of revoked certificates.
     pub revocations: Option<PathBuf>,
@@ -175,43 +172,43 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// Whether any client port accepts TLS.
     pub fn is_on(&self) -> bool {
         self.port.is_some() || self.is_unified
     }
 
-    pub(crate) fn read(set: &KeyReader, lines: &Ensemble) -> Checked<Self> {
-        // As with Apache, where 0 is no port.
-        let port = set.get(SECURE_PORT).filter(|port| *port != 0);
+    pub(crate) fn read(reader: &KeyReader, ensemble: &Ensemble) -> Checked<Self> {
+        // As in Apache, 0 means no port.
+        let port = reader.get(SECURE_PORT).filter(|port| *port != 0);
         let (host, is_unified, is_in_lines) =
-            (set.get(SECURE_HOST), set.get(UNIFIED), lines.has_secure_ports());
+            (reader.get(SECURE_HOST), reader.get(UNIFIED), ensemble.has_secure_ports());
         if host.is_some() && port.is_none() && !is_in_lines {
-            set.warn(
+            reader.warn(
                 SECURE_HOST.name,
                 "secureClientPortAddress has no effect without secureClientPort. Add secureClientPort=2281, or remove the line.",
             );
         }
-        let keys = TlsKeys::read(set, "ssl.").incoming(set);
+        let keys = TlsKeys::read(reader, "ssl.").incoming(reader);
         let is_on = port.is_some() || is_unified || is_in_lines && keys.key_store.is_some();
         if is_on {
-            keys.check_for_clients(set)?;
+            keys.check_for_clients(reader)?;
         } else if keys.key_store.is_some() {
-            set.warn(
+            reader.warn(
                 "ssl.keyStore.location",
                 "ssl.keyStore.location has no effect on this server without secureClientPort=2281 or \
                  client.portUnification=true: no port speaks TLS.",
             );
         }
-        let (super_user, has_x509) = (set.get(SUPER_USER), has_x509(set, lines));
-        Ok(Self { port, host, is_unified, keys, super_user, has_x509, named_groups: set.get(NAMED_GROUPS) })
+        let (super_user, has_x509) = (reader.get(SUPER_USER), has_x509(reader, ensemble));
+        let named_groups = reader.get(NAMED_GROUPS);
+        Ok(Self { port, host, is_unified, keys, super_user, has_x509, named_groups })
     }
 }
 
 /// Whether the scheme `x509` exists (A2): if TLS is enabled, or `authProvider.<anything>` adds it. Another member of the ensemble
 /// may use TLS even if this one does not.
-pub(crate) fn has_x509(set: &KeyReader, lines: &Ensemble) -> bool {
-    let has_provider = set.get(PROVIDERS).iter().any(|class| class == X509_PROVIDER);
-    has_secure_port_key(set) || lines.has_secure_ports() || set.get(UNIFIED) || has_provider
+pub(crate) fn has_x509(reader: &KeyReader, ensemble: &Ensemble) -> bool {
+    let has_provider = reader.get(PROVIDERS).iter().any(|class| class == X509_PROVIDER);
+    has_secure_port_key(reader) || ensemble.has_secure_ports() || reader.get(UNIFIED) || has_provider
 }
 
 /// Whether a port can speak TLS with the keys under `prefix`.
@@ -219,62 +216,62 @@ pub(super) fn has_key_store(settings: &Settings, prefix: &str) -> bool {
     settings.non_empty(&format!("{prefix}keyStore{}", LOCATION.name)).is_some()
 }
 
-pub(super) fn has_secure_port_key(set: &KeyReader) -> bool {
-    set.text(SECURE_PORT.name).is_some_and(|port| port != "0")
+pub(super) fn has_secure_port_key(reader: &KeyReader) -> bool {
+    reader.text(SECURE_PORT.name).is_some_and(|port| port != "0")
 }
 
 impl TlsKeys {
-    /// `prefix` ends with a dot.
-    pub(crate) fn read(set: &KeyReader, prefix: &'static str) -> Self {
-        let client_auth = set.under(prefix, CLIENT_AUTH);
-        let (speaks_1_2, speaks_1_3) = versions(set, prefix);
-        let detection_timeout_ms = set.under(prefix, DETECTION_MS);
-        let mut revocations = set.under(prefix, CRL_FILE);
-        if !set.under(prefix, CRL) && revocations.take().is_some() {
+    /// Reads the keys under `prefix`, which ends with a dot.
+    pub(crate) fn read(reader: &KeyReader, prefix: &'static str) -> Self {
+        let client_auth = reader.under(prefix, CLIENT_AUTH);
+        let (speaks_1_2, speaks_1_3) = versions(reader, prefix);
+        let detection_timeout_ms = reader.under(prefix, DETECTION_MS);
+        let mut revocations = reader.under(prefix, CRL_FILE);
+        if !reader.under(prefix, CRL) && revocations.take().is_some() {
             let key = [prefix, CRL_FILE.name].concat();
-            set.warn(&*key, format!("{key} has no effect without {prefix}crl=true."));
+            reader.warn(&*key, format!("{key} has no effect without {prefix}crl=true."));
         }
         Self {
             prefix,
-            hosts: HostChecks::read(set, prefix),
+            hosts: HostChecks::read(reader, prefix),
             revocations,
-            key_store: store(set, prefix, "keyStore"),
-            trust_store: store(set, prefix, "trustStore"),
+            key_store: store(reader, prefix, "keyStore"),
+            trust_store: store(reader, prefix, "trustStore"),
             client_auth,
             speaks_1_2,
             speaks_1_3,
-            cipher_suites: set.under(prefix, CIPHER_SUITES),
+            cipher_suites: reader.under(prefix, CIPHER_SUITES),
             detection_timeout_ms,
         }
     }
 
     /// The settings for incoming connections: `server.trustStore.*` replaces the trust store (`X509Util`, since 3.10).
-    pub(crate) fn incoming(self, set: &KeyReader) -> Self {
-        Self { trust_store: store(set, self.prefix, "server.trustStore").or(self.trust_store), ..self }
+    pub(crate) fn incoming(self, reader: &KeyReader) -> Self {
+        Self { trust_store: store(reader, self.prefix, "server.trustStore").or(self.trust_store), ..self }
     }
 
     /// The settings for outgoing connections: `client.keyStore.*` replaces the key store.
-    pub(crate) fn outgoing(self, set: &KeyReader) -> Self {
-        Self { key_store: store(set, self.prefix, "client.keyStore").or(self.key_store), ..self }
+    pub(crate) fn outgoing(self, reader: &KeyReader) -> Self {
+        Self { key_store: store(reader, self.prefix, "client.keyStore").or(self.key_store), ..self }
     }
 
     /// The keys `metricsProvider.ssl.*` (`PrometheusMetricsProvider`).
-    pub(crate) fn read_for_metrics(set: &KeyReader) -> Result<Self, ConfigError> {
+    pub(crate) fn read_for_metrics(reader: &KeyReader) -> Result<Self, ConfigError> {
         let prefix = METRICS_PREFIX;
-        let client_auth = match [NEEDS_CERTIFICATE, WANTS_CERTIFICATE].map(|key| set.under(prefix, key)) {
+        let client_auth = match [NEEDS_CERTIFICATE, WANTS_CERTIFICATE].map(|key| reader.under(prefix, key)) {
             [true, _] => ClientAuth::Need,
             [false, true] => ClientAuth::Want,
             [false, false] => ClientAuth::None,
         };
-        let (speaks_1_2, speaks_1_3) = versions(set, prefix);
+        let (speaks_1_2, speaks_1_3) = versions(reader, prefix);
         let keys = Self {
             prefix,
-            key_store: store(set, prefix, "keyStore"),
-            trust_store: store(set, prefix, "trustStore"),
+            key_store: store(reader, prefix, "keyStore"),
+            trust_store: store(reader, prefix, "trustStore"),
             client_auth,
             speaks_1_2,
             speaks_1_3,
-            cipher_suites: set.under(prefix, CIPHER_SUITES),
+            cipher_suites: reader.under(prefix, CIPHER_SUITES),
             // HTTP ports use admin.idleTimeout instead.
             detection_timeout_ms: 0,
             hosts: HostChecks { of_called: false, of_callers: false, looks_up: false },
@@ -290,7 +287,6 @@ impl TlsKeys {
         Ok(keys)
     }
 
-    /// Whether these are the keys `ssl.quorum.*`.
     pub fn is_quorum(&self) -> bool {
         self.prefix == QUORUM_PREFIX
     }
@@ -308,10 +304,10 @@ impl TlsKeys {
     }
 
     /// Fails if a revocation check is configured that would not be performed.
-    pub(crate) fn check_wishes(&self, set: &KeyReader) -> Result<(), ConfigError> {
+    pub(crate) fn check_revocation(&self, reader: &KeyReader) -> Result<(), ConfigError> {
         let [crl, ocsp] = ["crl", "ocsp"].map(|name| format!("{}{name}", self.prefix));
-        if boolean(set, &ocsp, false) || set.text(&ocsp).and_then(meaning) == Some(true) {
-            return Err(set.error(
+        if boolean(reader, &ocsp, false) || reader.text(&ocsp).and_then(meaning) == Some(true) {
+            return Err(reader.error(
                 &ocsp,
                 format!("{ocsp}=true asks for a check of revoked certificates that zkfast does not have"),
                 format!(
@@ -319,8 +315,8 @@ impl TlsKeys {
                 ),
             ));
         }
-        if set.under(self.prefix, CRL) && self.revocations.is_none() {
-            return Err(set.error(
+        if reader.under(self.prefix, CRL) && self.revocations.is_none() {
+            return Err(reader.error(
                 &crl,
                 format!("{crl}=true needs lists of revoked certificates, and zkfast does not download them"),
                 format!(
@@ -332,30 +328,29 @@ impl TlsKeys {
     }
 
     /// Checks the settings that TLS for clients requires.
-    fn check_for_clients(&self, set: &KeyReader) -> Result<(), ConfigError> {
+    fn check_for_clients(&self, reader: &KeyReader) -> Result<(), ConfigError> {
         let key = |name: &str| format!("{}{name}", self.prefix);
         let candidates = [SECURE_PORT.name, UNIFIED.name];
-        let enabled_by = candidates.into_iter().find(|key| set.text(key).is_some()).unwrap_or_default();
-        self.check_key_store(enabled_by).map_err(|error| set.blame(enabled_by, error))?;
+        let enabled_by = candidates.into_iter().find(|key| reader.text(key).is_some()).unwrap_or_default();
+        self.check_key_store(enabled_by).map_err(|error| reader.at_key(enabled_by, error))?;
         if self.client_auth != ClientAuth::None && self.trust_store.is_none() {
             let (name, auth) = (key("trustStore.location"), key("clientAuth"));
             let what =
                 format!("clients are asked for certificates, and {name} does not say whose are trusted");
             let fix = format!("Set {name}, or {auth}=none if clients need no certificate.");
             if self.client_auth == ClientAuth::Need {
-                return Err(set.error(enabled_by, what, fix));
+                return Err(reader.error(enabled_by, what, fix));
             }
-            set.warn(None, format!("{what}; no certificate counts. {fix}"));
+            reader.warn(None, format!("{what}; no certificate counts. {fix}"));
         }
-        self.check_wishes(set)?;
-        let provider = set.text(&key("authProvider")).unwrap_or("x509");
-        if provider != "x509" {
-            let name = key("authProvider");
-            let what = format!("{name}={provider}: there is no such provider here");
-            return Err(set.error(
+        self.check_revocation(reader)?;
+        let name = key("authProvider");
+        if let Some(provider) = reader.text(&name).filter(|provider| *provider != "x509") {
+            let fix = "Remove the line: certificates prove identities of the scheme x509.";
+            return Err(reader.error(
                 &name,
-                what,
-                "Remove the line: certificates prove identities of the scheme x509.",
+                format!("{name}={provider}: there is no such provider here"),
+                fix,
             ));
         }
         Ok(())
@@ -363,27 +358,27 @@ impl TlsKeys {
 }
 
 /// A [`boolean`] that is true by default between servers.
-fn quorum_boolean(set: &KeyReader, key: &str) -> bool {
-    boolean(set, key, key.starts_with(QUORUM_PREFIX))
+fn quorum_boolean(reader: &KeyReader, key: &str) -> bool {
+    boolean(reader, key, key.starts_with(QUORUM_PREFIX))
 }
 
-/// The same, unless hostname verification is off altogether.
-fn verifies_callers(set: &KeyReader, key: &str) -> bool {
-    boolean(set, key, key.starts_with(QUORUM_PREFIX) && set.under(QUORUM_PREFIX, VERIFIES_CALLED))
+/// A [`boolean`] that is true by default between servers, unless `hostnameVerification` is off there.
+fn verifies_callers(reader: &KeyReader, key: &str) -> bool {
+    boolean(reader, key, key.starts_with(QUORUM_PREFIX) && reader.under(QUORUM_PREFIX, VERIFIES_SERVERS))
 }
 
-fn list(set: &KeyReader, key: &str) -> Option<Vec<String>> {
-    Some(set.non_empty(key)?.split(',').map(|name| name.trim().to_owned()).collect())
+fn list(reader: &KeyReader, key: &str) -> Option<Vec<String>> {
+    Some(reader.non_empty(key)?.split(',').map(|name| name.trim().to_owned()).collect())
 }
 
 /// The supported groups among those named, in lower case. Java accepts the list in quotes.
-fn groups(set: &KeyReader, key: &str) -> Option<Vec<String>> {
+fn groups(reader: &KeyReader, key: &str) -> Option<Vec<String>> {
     const SUPPORTED: [&str; 4] = ["x25519", "secp256r1", "secp384r1", "secp521r1"];
-    let names = list(set, key)?.into_iter().map(|name| name.trim_matches('"').to_ascii_lowercase());
+    let names = list(reader, key)?.into_iter().map(|name| name.trim_matches('"').to_ascii_lowercase());
     let groups = Vec::from_iter(names.filter(|name| SUPPORTED.contains(&name.as_str())));
     if groups.is_empty() {
         let fix = format!("Add one of {}.", SUPPORTED.join(", "));
-        set.warn(key, format!("{key} names no supported group, so all are used. {fix}"));
+        reader.warn(key, format!("{key} names no supported group, so all are used. {fix}"));
         return None;
     }
     Some(groups)
@@ -391,8 +386,9 @@ fn groups(set: &KeyReader, key: &str) -> Option<Vec<String>> {
 
 /// Whether TLS 1.2 and 1.3 are enabled: by `ssl.enabledProtocols`, else by `ssl.protocol`, else both, as in Apache 3.8 and the
 /// newest 3.9. Between servers Apache uses Java's own sockets, for which the protocol TLSv1.3 includes 1.2.
-fn versions(set: &KeyReader, prefix: &str) -> (bool, bool) {
-    let named = |key: ConfigKey<Option<String>>| Some(([prefix, key.name].concat(), set.under(prefix, key)?));
+fn versions(reader: &KeyReader, prefix: &str) -> (bool, bool) {
+    let named =
+        |key: ConfigKey<Option<String>>| Some(([prefix, key.name].concat(), reader.under(prefix, key)?));
     let is_quorum = prefix == QUORUM_PREFIX;
     let Some((key, names)) = named(VERSIONS).or(named(PROTOCOL)) else { return (true, true) };
     let mut versions = (false, false);
@@ -403,20 +399,21 @@ fn versions(set: &KeyReader, prefix: &str) -> (bool, bool) {
             "TLSv1.3" => versions.1 = true,
             // Java's name for all supported versions.
             "TLS" => versions = (true, true),
-            _ => set.warn(
+            _ => reader.warn(
                 &*key,
                 format!("{key} names {name}, which is not spoken: only TLSv1.2 and TLSv1.3 are safe."),
             ),
         }
     }
     if versions == (false, false) {
-        // Only versions that are older than 1.2 show that the operator does not ask for 1.3 alone.
+        // A list of only outdated versions gets a warning. Any other name may be a misspelt TLSv1.3, and must
+        // not enable 1.2.
         let is_old = |name: &str| name.starts_with("SSL") || ["TLSv1", "TLSv1.0", "TLSv1.1"].contains(&name);
-        if has_key_store(set, prefix) && !names.split(',').map(str::trim).all(is_old) {
+        if has_key_store(reader, prefix) && !names.split(',').map(str::trim).all(is_old) {
             let what = format!("{key}={names} names no version of TLS, so all would be allowed");
-            set.or_refuse::<()>(Err(set.error(&key, what, "Write TLSv1.2 or TLSv1.3.")));
+            reader.or_refuse::<()>(Err(reader.error(&key, what, "Write TLSv1.2 or TLSv1.3.")));
         }
-        set.warn(&*key, format!(
+        reader.warn(&*key, format!(
             "{key}={names} leaves no version of TLS; TLSv1.2 and TLSv1.3 are used. Write {prefix}enabledProtocols=TLSv1.2,TLSv1.3."
         ));
         return (true, true);
@@ -425,18 +422,18 @@ fn versions(set: &KeyReader, prefix: &str) -> (bool, bool) {
 }
 
 /// The store of this `kind`, such as `keyStore`, if there is one.
-fn store(set: &KeyReader, prefix: &str, kind: &str) -> Option<StoreKeys> {
+fn store(reader: &KeyReader, prefix: &str, kind: &str) -> Option<StoreKeys> {
     let name = [prefix, kind].concat();
-    let location = set.under(&name, LOCATION)?;
-    set.under(&name, STORE_TYPE);
-    let password = Password(set.under(&name, PASSWORD));
-    Some(StoreKeys { location, password, password_path: set.under(&name, PASSWORD_PATH), name })
+    let location = reader.under(&name, LOCATION)?;
+    reader.under(&name, STORE_TYPE);
+    let password = Password(reader.under(&name, PASSWORD));
+    Some(StoreKeys { location, password, password_path: reader.under(&name, PASSWORD_PATH), name })
 }
 
-fn store_type(set: &KeyReader, key: &str) {
+fn store_type(reader: &KeyReader, key: &str) {
     let is_known = |kind: &str| ["JKS", "PEM", "PKCS12"].contains(&kind.to_ascii_uppercase().as_str());
-    if let Some(kind) = set.non_empty(key).filter(|kind| !is_known(kind)) {
-        set.warn(key, format!(
+    if let Some(kind) = reader.non_empty(key).filter(|kind| !is_known(kind)) {
+        reader.warn(key, format!(
             "{key}={kind} has no effect: the file is read as JKS, PEM or PKCS12. keytool -importkeystore converts other stores."
         ));
     }
@@ -459,7 +456,7 @@ mod tests {
         read(lines, "").expect("good").tls
     }
 
-    /// A24, O64. Danger: clients that Apache's server turns away are let in, or the reverse.
+    /// A24, O64. Danger: zkfast accepts clients that Apache rejects, or the reverse.
     #[test]
     fn defaults_are_those_of_apache() {
         assert!(!tls("").is_on() && !tls("").has_x509 && !tls("secureClientPort=0").is_on());
@@ -496,7 +493,8 @@ mod tests {
         check(&format!("{open}ssl.authProvider=own"), &["ssl.authProvider=own"]);
     }
 
-    /// Danger: a server stays down for a mistake that has a safe reading, or takes the unsafe one.
+    /// Danger: a server does not start although a mistake has a safe interpretation, or it chooses the unsafe
+    /// one.
     #[test]
     fn harmless_mistakes_warn_and_take_the_strict_reading() {
         let check = |lines: &str, word: &str| {
@@ -513,7 +511,7 @@ mod tests {
         assert!(keys.speaks_1_2 && keys.speaks_1_3);
     }
 
-    /// Danger: a password stands in a log.
+    /// Danger: a password appears in a log.
     #[test]
     fn password_is_never_printed() {
         let tls = tls(&format!("{SECURE}ssl.clientAuth=none"));

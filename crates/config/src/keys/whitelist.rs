@@ -8,7 +8,7 @@ const KNOWN: &[&str] = &[
     "stat", "stmk", "wchc", "wchp", "wchs", "apiv", "ftfl", "lgif",
 ];
 
-/// The words that the server answers.
+/// The four-letter commands that the server answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Whitelist {
     every_word: bool,
@@ -22,10 +22,11 @@ impl Default for Whitelist {
 }
 
 impl Whitelist {
-    /// From the value of the key. `srvr` is always in (`zkServer.sh status` needs it), `isro` with read-only mode.
+    /// Parses the key's value. `srvr` is always allowed, because `zkServer.sh status` needs it. `isro` is
+    /// always allowed in read-only mode.
     pub fn parse(value: Option<&str>, read_only_mode: bool) -> Self {
         let listed = || value.unwrap_or_default().split(',').map(str::trim).filter(|word| !word.is_empty());
-        // As in Java, what follows a star is not looked at.
+        // As in Apache, the words after a `*` are ignored.
         let words =
             listed().take_while(|word| *word != "*").chain(["srvr"]).chain(read_only_mode.then_some("isro"));
         Self { every_word: listed().any(|word| word == "*"), words: words.map(str::to_owned).collect() }
@@ -36,7 +37,6 @@ impl Whitelist {
         self.words.iter().map(String::as_str).filter(|word| !KNOWN.contains(word))
     }
 
-    /// May this word run?
     pub fn allows(&self, word: &str) -> bool {
         self.every_word || self.words.contains(word)
     }

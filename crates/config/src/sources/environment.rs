@@ -16,7 +16,7 @@ use zkfast_text::encoding;
 const FILES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
 
 /// Words that indicate that a skipped statement may affect the server. `JVMFLAGS` also matches `SERVER_JVMFLAGS`.
-const CONCERNS: [&str; 7] = [
+const RELEVANT_WORDS: [&str; 7] = [
     "JVMFLAGS",
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
@@ -33,14 +33,15 @@ pub struct Environment {
     /// Which file set a variable last.
     set_by: BTreeMap<String, PathBuf>,
     warnings: Vec<String>,
-    /// The path and the variables of the file `environment` of Debian's package. They have no effect here.
-    unread: (PathBuf, BTreeMap<String, String>),
-    /// The lines of `zoo.cfg`, which can stand in for flags that are not read.
-    lines: BTreeMap<String, String>,
+    /// The file `environment` of Debian's package, which has no effect here, and its variables.
+    debian_file: PathBuf,
+    debian_variables: BTreeMap<String, String>,
+    /// The lines of `zoo.cfg`. A flag that is not read does not matter if a line sets its key.
+    pub(super) lines: BTreeMap<String, String>,
     /// In the container image: variables such as `KAFKA_OPTS`, each with those of its flags that apply.
-    image_flags: Vec<(String, String)>,
+    pub image_flags: Vec<(String, String)>,
     /// In the container image: a property that Java's own variables must not set.
-    overridden_flag: Option<&'static str>,
+    pub overridden_flag: Option<&'static str>,
 }
 
 impl Environment {
@@ -62,8 +63,8 @@ impl Environment {
         // Apache's scripts set these variables first, and the files use them to build paths.
         let program = std::env::current_exe().ok();
         for (name, file) in [("ZOOCFGDIR", std::path::absolute(config).ok()), ("ZOOBINDIR", program)] {
-            if let Some(place) = file.as_deref().and_then(Path::parent) {
-                self.variables.entry(name.to_owned()).or_insert_with(|| place.into());
+            if let Some(directory) = file.as_deref().and_then(Path::parent) {
+                self.variables.entry(name.to_owned()).or_insert_with(|| directory.into());
             }
         }
         for file in FILES.map(|name| dir.join(name)) {
@@ -76,44 +77,24 @@ impl Environment {
                 }
             }
         }
-        self.unread.0 = dir.join("environment");
-        shell::assign(&encoding::text(&fs::read(&self.unread.0).unwrap_or_default()), &mut self.unread.1);
+        self.debian_file = dir.join("environment");
+        let debian_script = fs::read(&self.debian_file).unwrap_or_default();
+        shell::assign(&encoding::text(&debian_script), &mut self.debian_variables);
         let lines = properties::parse(&read_small_file(config).unwrap_or_default()).unwrap_or_default();
         self.lines = lines.into_iter().map(|line| (line.key, line.value)).collect();
         self
     }
 
-    /// The value of `key` in `zoo.cfg`.
-    pub(crate) fn line(&self, key: &str) -> Option<&str> {
-        self.lines.get(key).map(String::as_str)
-    }
-
-    /// The value of every variable that is not `skipped`, and of those in the unread file, each after its name and file.
+    /// The name, file and value of each variable that is not `skipped`, and of each one in Debian's file.
     pub(crate) fn others(&self, skipped: &[&str]) -> impl Iterator<Item = (&str, Option<&PathBuf>, String)> {
-        let own = self.variables.iter().filter(|(name, _)| !skipped.contains(&name.as_str()));
-        own.map(|(name, value)| (&**name, self.set_by.get(name), value.to_string_lossy().into_owned()))
-            .chain(self.unread.1.iter().map(|(name, value)| (&**name, Some(&self.unread.0), value.clone())))
+        let own = self.texts().filter(|(name, _)| !skipped.contains(name));
+        let debian = self.debian_variables.iter();
+        own.map(|(name, value)| (name, self.set_by.get(name), value))
+            .chain(debian.map(|(name, value)| (&**name, Some(&self.debian_file), value.clone())))
     }
 
-    /// All variables, by name.
     pub fn texts(&self) -> impl Iterator<Item = (&str, String)> {
         self.variables.iter().map(|(name, value)| (&**name, value.to_string_lossy().into_owned()))
-    }
-
-    pub(crate) fn image_flags(&self) -> &[(String, String)] {
-        &self.image_flags
-    }
-
-    pub fn add_image_flags(&mut self, variable: &str, flags: String) {
-        self.image_flags.push((variable.to_owned(), flags));
-    }
-
-    pub(crate) fn overridden_flag(&self) -> Option<&'static str> {
-        self.overridden_flag
-    }
-
-    pub fn override_flag(&mut self, property: &'static str) {
-        self.overridden_flag = Some(property);
     }
 
     /// The environment without the results of the container image's translation.
@@ -123,13 +104,13 @@ impl Environment {
         original
     }
 
+    /// Applies the assignments in `script`. Warns of each unsupported statement that may affect the server.
     fn read(&mut self, file: &Path, script: &str) {
-        let text = |(name, value): (&String, &OsString)| (name.clone(), value.to_string_lossy().into_owned());
-        let before: BTreeMap<String, String> = self.variables.iter().map(text).collect();
+        let before: BTreeMap<_, _> = self.texts().map(|(name, value)| (name.to_owned(), value)).collect();
         let mut after = before.clone();
-        for passed in shell::assign(script, &mut after) {
+        for skipped in shell::assign(script, &mut after) {
             // Another file may set anything.
-            let reads_file = passed
+            let reads_file = skipped
                 .text
                 .split([' ', '\t', '\n', ';', '&', '|', '('])
                 .any(|word| [".", "source", "eval"].contains(&word));
@@ -138,18 +119,18 @@ impl Environment {
                 [format!("${name}"), format!("${{{name}")].iter().any(|used| script.contains(used))
             };
             if reads_file
-                || passed.text.contains("-D")
-                || passed.assigned().any(is_used)
-                || CONCERNS.iter().any(|word| passed.text.contains(word))
+                || skipped.text.contains("-D")
+                || skipped.assigned().any(is_used)
+                || RELEVANT_WORDS.iter().any(|word| skipped.text.contains(word))
             {
-                // Not the values, which may be secrets.
-                let first = passed.text.lines().next().unwrap_or_default();
+                // The warning omits the values, which may be secrets.
+                let first = skipped.text.lines().next().unwrap_or_default();
                 let first = first.split_inclusive('=').next().unwrap_or_default();
                 self.warnings.push(format!(
                     "{}:{}: only assignments are read, so '{first}...' does nothing. Flags that the server needs can stand in \
                      JVMFLAGS, or as plain lines here.",
                     file.display(),
-                    passed.line
+                    skipped.line
                 ));
             }
         }
@@ -160,8 +141,8 @@ impl Environment {
         }
     }
 
-    /// A variable that is not empty. One whose value only a shell could tell counts as empty, with a warning in
-    /// [`Environment::warnings`] where it holds flags.
+    /// The value of a variable, unless it is empty. It contains `shell::UNKNOWN` where only a shell could
+    /// compute it.
     pub fn get(&self, name: &str) -> Option<&OsStr> {
         let value = self.variables.get(name)?;
         (!value.is_empty()).then_some(value.as_os_str())
@@ -177,7 +158,6 @@ impl Environment {
         self.set_by.get(name).cloned().unwrap_or_else(|| name.into())
     }
 
-    /// Warnings about the files.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }

@@ -18,6 +18,9 @@ use crate::{
 /// A larger file is assumed not to hold Java's options.
 const OPTION_FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// The starts of the properties that many hosts set for all Java programs.
+const HOST_WIDE_PREFIXES: [&str; 3] = ["javax.", "java.security.krb5.", "java.net.preferIPv4"];
+
 /// The options of the `java` launcher whose value is the next word.
 pub(super) const OPTIONS_WITH_VALUE: [&str; 13] = [
     "-cp",
@@ -35,7 +38,7 @@ pub(super) const OPTIONS_WITH_VALUE: [&str; 13] = [
     "--enable-native-access",
 ];
 
-/// One definition.
+/// A property's value or an option of the JVM, with its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Flag {
     value: String,
@@ -56,7 +59,7 @@ pub struct JavaFlags {
 impl JavaFlags {
     /// The flags in `environment`. `ZOO_DATADIR_AUTOCREATE_DISABLE` is one more, as in `zkServer.sh` (row O108).
     pub fn of(environment: &Environment) -> Self {
-        Self::with_variable(environment, "SERVER_JVMFLAGS", environment.image_flags())
+        Self::with_variable(environment, "SERVER_JVMFLAGS", &environment.image_flags)
     }
 
     /// The flags that `zkCli.sh` gives its JVM.
@@ -66,50 +69,52 @@ impl JavaFlags {
 
     fn with_variable(environment: &Environment, own_flags: &str, image_flags: &[(String, String)]) -> Self {
         let mut flags = Self { warnings: environment.warnings().to_vec(), ..Self::default() };
-        let mut read = Vec::new();
-        // The translation has left out the flags that another variable overrides.
+        let mut read_variables = Vec::new();
+        // In the container image. These texts already lack the flags that another variable overrides.
         for (name, text) in image_flags {
-            read.push(name.as_str());
-            flags.take(&environment.origin(name), &plain_words(text));
+            read_variables.push(name.as_str());
+            flags.add_words(&environment.origin(name), &plain_words(text));
         }
-        let mut take = |name, split: fn(&str) -> Vec<String>| {
-            read.push(name);
+        let mut add_variable = |name, split: fn(&str) -> Vec<String>| {
+            read_variables.push(name);
             let text = environment.get(name).unwrap_or_default().to_string_lossy();
             let mut words = split(&text);
-            // The image's own value arrives in these two variables.
-            if let Some(property) = environment.overridden_flag()
+            // These two variables carry the image's own value of the property, which must stay.
+            if let Some(property) = environment.overridden_flag
                 && !["ZKFAST_DEFAULT_FLAGS", "CLIENT_JVMFLAGS"].contains(&name)
             {
                 let start = format!("-D{property}=");
                 words.retain(|word| !word.starts_with(&start));
             }
-            flags.take(&environment.origin(name), &words);
+            flags.add_words(&environment.origin(name), &words);
         };
         // Defaults of the container image. A `java.env` may overwrite any of Java's own variables.
-        take("ZKFAST_DEFAULT_FLAGS", plain_words);
-        take("JAVA_TOOL_OPTIONS", quoted_words);
-        take("JDK_JAVA_OPTIONS", quoted_words);
+        add_variable("ZKFAST_DEFAULT_FLAGS", plain_words);
+        add_variable("JAVA_TOOL_OPTIONS", quoted_words);
+        add_variable("JDK_JAVA_OPTIONS", quoted_words);
         if environment.get("ZOO_DATADIR_AUTOCREATE_DISABLE").is_some() {
             let words = |_: &str| vec!["-Dzookeeper.datadir.autocreate=false".to_owned()];
-            take("ZOO_DATADIR_AUTOCREATE_DISABLE", words);
+            add_variable("ZOO_DATADIR_AUTOCREATE_DISABLE", words);
         }
-        take(own_flags, plain_words);
-        take("JVMFLAGS", plain_words);
-        take("_JAVA_OPTIONS", quoted_words);
-        for (name, file, value) in environment.others(&read).filter(|(name, ..)| !name.contains("CLIENT")) {
+        add_variable(own_flags, plain_words);
+        add_variable("JVMFLAGS", plain_words);
+        add_variable("_JAVA_OPTIONS", quoted_words);
+        flags.find_unread(environment, &read_variables);
+        flags
+    }
+
+    /// Notes each variable that holds flags for a server, but is not among the `read_variables`.
+    fn find_unread(&mut self, environment: &Environment, read_variables: &[&str]) {
+        let others = environment.others(read_variables);
+        for (name, file, value) in others.filter(|(name, ..)| !name.contains("CLIENT")) {
             let mut words = quoted_words(&value);
             let files = words.iter().filter_map(|word| option_file(word)).filter(|file| {
                 fs::metadata(file).is_ok_and(|found| found.is_file() && found.len() < OPTION_FILE_BYTES_MAX)
             });
             let in_files: Vec<_> = files.flat_map(fs::read_to_string).collect();
-            words.extend(
-                in_files
-                    .iter()
-                    .flat_map(|text| text.lines())
-                    .filter(|line| !line.starts_with('#'))
-                    .flat_map(quoted_words),
-            );
-            words.retain(|word| flags.lacks_server_flag(word, environment));
+            let lines = in_files.iter().flat_map(|text| text.lines());
+            words.extend(lines.filter(|line| !line.starts_with('#')).flat_map(quoted_words));
+            words.retain(|word| self.lacks_server_flag(word, environment));
             if words.is_empty() {
                 continue;
             }
@@ -121,9 +126,8 @@ impl JavaFlags {
                  Add them to SERVER_JVMFLAGS, in the environment or in java.env beside zoo.cfg. If they are \
                  for another program, unset {name} for zkfast."
             );
-            flags.unread.push((message, words));
+            self.unread.push((message, words));
         }
-        flags
     }
 
     /// Whether `word` is a flag that would affect Apache, and for which this server has no equivalent.
@@ -134,20 +138,14 @@ impl JavaFlags {
         let matters = match name.strip_prefix("zookeeper.") {
             Some(key) if key == keys::FRAME_LIMIT || keys::in_java(key).is_some() => false,
             // A line overrides the flag in Apache too.
-            Some(key) if environment.line(key).is_some() => false,
+            Some(key) if environment.lines.contains_key(key) => false,
             Some(key) => !matches!(keys::in_flag(key), Some((Treatment::Moot, _) | (_, Way::File))),
-            // Many hosts set these for all Java programs.
-            None if ["javax.", "java.security.krb5.", "java.net.preferIPv4"]
-                .iter()
-                .any(|start| name.starts_with(start)) =>
-            {
-                false
-            }
+            None if HOST_WIDE_PREFIXES.iter().any(|start| name.starts_with(start)) => false,
             None => {
                 name == keys::FRAME_LIMIT || keys::in_java(name).is_some_and(|how| how != Treatment::Moot)
             }
         };
-        let line = environment.line(name).filter(|_| name == keys::FRAME_LIMIT);
+        let line = environment.lines.get(name).map(String::as_str).filter(|_| name == keys::FRAME_LIMIT);
         // `check` makes a relative path absolute when it copies a flag.
         let is_same = |own: &str| own == value || !value.is_empty() && Path::new(own).ends_with(value);
         matters && !self.get(name).or(line).is_some_and(is_same)
@@ -166,28 +164,29 @@ impl JavaFlags {
         &self.unread
     }
 
-    /// Those of `CLIENT_JVMFLAGS` alone. The other variables may hold a server's stores under the same keys.
+    /// The flags in `CLIENT_JVMFLAGS` alone. The other variables may name a server's stores under the same
+    /// keys.
     pub fn of_client_variable(environment: &Environment) -> Self {
         let (mut flags, name) = (Self::default(), "CLIENT_JVMFLAGS");
         let text = environment.get(name).unwrap_or_default().to_string_lossy();
-        flags.take(&environment.origin(name), &plain_words(&text));
+        flags.add_words(&environment.origin(name), &plain_words(&text));
         flags
     }
 
-    /// The flags of two texts, as `SERVER_JVMFLAGS` and `JVMFLAGS` have them.
+    /// Parses the values of `SERVER_JVMFLAGS` and `JVMFLAGS`.
     pub fn parse(server: &str, jvm: &str) -> Self {
         let mut flags = Self::default();
-        flags.take(Path::new("SERVER_JVMFLAGS"), &plain_words(server));
-        flags.take(Path::new("JVMFLAGS"), &plain_words(jvm));
+        flags.add_words(Path::new("SERVER_JVMFLAGS"), &plain_words(server));
+        flags.add_words(Path::new("JVMFLAGS"), &plain_words(jvm));
         flags
     }
 
-    pub(super) fn take(&mut self, origin: &Path, words: &[String]) {
+    pub(super) fn add_words(&mut self, origin: &Path, words: &[String]) {
         let mut is_value = false;
         // A word that is not a flag itself may still expand to any flags.
         for word in words.iter().filter(|word| !word.starts_with("-D")) {
             let follows_option = mem::replace(&mut is_value, OPTIONS_WITH_VALUE.contains(&word.as_str()));
-            let hidden = match option_file(word) {
+            let problem = match option_file(word) {
                 Some(file) => format!("the file {file} is not read"),
                 None if word.contains(shell::UNKNOWN) => {
                     "a part of it is the output of a command, which is not run".to_owned()
@@ -199,7 +198,7 @@ impl JavaFlags {
                 }
             };
             self.warnings.push(format!(
-                "{}: {hidden}. Flags in there do nothing: write them into the variable itself.",
+                "{}: {problem}. Flags in there do nothing: write them into the variable itself.",
                 origin.display()
             ));
         }
@@ -217,12 +216,12 @@ impl JavaFlags {
         }
     }
 
-    /// Sets a property, as the variable or file `origin` says.
+    /// Sets a property. `origin` is the variable or file that defines it.
     pub fn define(&mut self, name: &str, value: &str, origin: &Path) {
         self.properties.insert(name.to_owned(), Flag { value: value.to_owned(), origin: origin.to_owned() });
     }
 
-    /// The same, as if a property that is not set had `value`.
+    /// These flags, with `value` for the property `name` unless it is set.
     pub fn assuming(mut self, name: &str, value: &str) -> Self {
         self.properties
             .entry(name.to_owned())
@@ -261,8 +260,8 @@ fn plain_words(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
 }
 
-/// The same, but white space between quotes of either kind is a part of the word: so Java reads the variables that it
-/// takes itself.
+/// Splits at white space outside quotes. Java splits its own variables, such as `JAVA_TOOL_OPTIONS`, this
+/// way.
 pub fn quoted_words(text: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quote = None;

@@ -23,15 +23,12 @@ pub struct JvmCommand {
 impl JvmCommand {
     /// Reads the `arguments` after `java`. `variable` returns a variable of the process, empty if it is not
     /// set, and `locate` returns the path at which a file of the process can be opened.
-    ///
-    /// # Errors
-    /// The reason, if a file of options cannot be read.
     pub fn read(
         arguments: &[String],
         variable: &dyn Fn(&str) -> String,
         locate: &dyn Fn(&str) -> PathBuf,
     ) -> Result<Self, String> {
-        let text_of = |file: &str| match read_small_file(&locate(file)) {
+        let read_option_file = |file: &str| match read_small_file(&locate(file)) {
             Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
             Err(error) => Err(format!("cannot read its option file {file}: {error}")),
         };
@@ -43,7 +40,7 @@ impl JvmCommand {
             // Only the launcher expands `@file`, and only before the main class.
             let words = match word.strip_prefix('@').filter(|_| program.is_empty()) {
                 Some(file) if !file.starts_with('@') => {
-                    with_origin(file, argument_file_words(&text_of(file)?))
+                    with_origin(file, argument_file_words(&read_option_file(file)?))
                 }
                 _ => vec![(origin, word.clone())],
             };
@@ -63,8 +60,8 @@ impl JvmCommand {
         let mut flags = JavaFlags::default();
         for (origin, word) in options {
             match word.strip_prefix("-XX:VMOptionsFile=") {
-                Some(file) => flags.take(Path::new(file), &quoted_words(&text_of(file)?)),
-                None => flags.take(&origin, std::slice::from_ref(&word)),
+                Some(file) => flags.add_words(Path::new(file), &quoted_words(&read_option_file(file)?)),
+                None => flags.add_words(&origin, std::slice::from_ref(&word)),
             }
         }
         Ok(Self { flags, program })

@@ -7,7 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The classes that start Apache's server: a member or a standalone server, and only a standalone server.
+/// The main classes of Apache's server. The first starts a member or a standalone server, and the second only
+/// a standalone server.
 const SERVER_CLASSES: [&str; 2] =
     ["org.apache.zookeeper.server.quorum.QuorumPeerMain", "org.apache.zookeeper.server.ZooKeeperServerMain"];
 
@@ -16,7 +17,6 @@ pub struct JvmProcess {
     pub pid: i32,
     /// Its command line, beginning with the program.
     pub arguments: Vec<String>,
-    /// Its working directory.
     pub directory: PathBuf,
     /// Each as `NAME=value`.
     variables: Vec<String>,
@@ -32,8 +32,6 @@ impl JvmProcess {
         zkfast_procfs::command_name(pid).is_some_and(|program| program == "java")
     }
 
-    /// # Errors
-    /// The reason, if the process cannot be read.
     pub fn read(pid: i32) -> Result<Self, String> {
         let words = |part: &str| -> io::Result<Vec<String>> {
             Ok(zkfast_procfs::words(pid, part)?.iter().map(|word| word.to_string_lossy().into()).collect())
@@ -57,8 +55,7 @@ impl JvmProcess {
         PathBuf::from(format!("/proc/{}/root{}", self.pid, self.directory.join(file).display()))
     }
 
-    /// # Errors
-    /// As [`JvmCommand::read`].
+    /// Its flags and its main class. Fails if one of its option files cannot be read.
     pub fn command(&self) -> Result<JvmCommand, String> {
         let arguments = self.arguments.get(1..).unwrap_or_default();
         JvmCommand::read(arguments, &|name| self.variable(name), &|file| self.locate(file))

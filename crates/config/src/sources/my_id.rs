@@ -1,4 +1,4 @@
-//! `myid`: which server of the ensemble this one is (row Q2).
+//! Reads `myid`, the file with this server's id in the ensemble (row Q2).
 
 use std::{fs, io::ErrorKind, path::Path};
 
@@ -8,9 +8,6 @@ use crate::error::ConfigError;
 use zkfast_text::encoding;
 
 /// The number on the first line of `myid` in `data_dir`, `None` if there is no such file.
-///
-/// # Errors
-/// The file cannot be read, or does not contain a valid server id.
 pub fn read(data_dir: &Path) -> Result<Option<ServerId>, ConfigError> {
     let path = data_dir.join("myid");
     let bytes = match fs::read(&path) {

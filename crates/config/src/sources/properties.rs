@@ -32,7 +32,7 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, MalformedEscape> {
     let mut properties = Vec::new();
     let mut lines = natural_lines(bytes).enumerate();
     while let Some((index, first)) = lines.next() {
-        let first = skip_white(first);
+        let first = skip_whitespace(first);
         if matches!(first.first(), None | Some(b'#' | b'!')) {
             continue;
         }
@@ -40,7 +40,7 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, MalformedEscape> {
         while ends_in_continuation(&logical) {
             logical.pop();
             match lines.next() {
-                Some((_, next)) => logical.extend_from_slice(skip_white(next)),
+                Some((_, next)) => logical.extend_from_slice(skip_whitespace(next)),
                 None => break,
             }
         }
@@ -54,26 +54,27 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, MalformedEscape> {
     Ok(properties)
 }
 
-/// Java's `String.trim`. Rust's also removes U+00A0 and U+0085, the last bytes of many UTF-8 characters.
+/// Trims as Java's `String.trim` does. Rust's `trim` also removes U+00A0 and U+0085, which are the last bytes
+/// of many UTF-8 characters.
 fn trim(text: &str) -> &str {
     text.trim_matches(|char| char <= ' ')
 }
 
-/// Around an ASCII value, such as a number, a no-break space is a mistake that can be forgiven. Apache would
-/// refuse most such values, but it creates a data directory with that name.
+/// Also trims no-break spaces around an ASCII value, such as a number, which Apache would refuse. Data
+/// directories keep them, because Apache creates a directory with that exact name.
 fn trim_value<'a>(key: &str, value: &'a str) -> &'a str {
     let value = trim(value);
     if value.trim().is_ascii() && !spaced_path::KEYS.contains(&key) { value.trim() } else { value }
 }
 
-/// The file without the properties whose keys are unwanted, in ISO 8859-1. It ends so that another line can follow.
+/// The file without the properties whose keys are unwanted, in ISO 8859-1. It ends in a complete line.
 pub(crate) fn without(bytes: &[u8], mut is_unwanted: impl FnMut(&str) -> bool) -> Vec<u8> {
     let bytes = &*encoding::latin_1(bytes);
     let mut kept = Vec::new();
     let mut lines = natural_lines(bytes).peekable();
     while let Some(mut line) = lines.next().filter(|line| !line.is_empty() || lines.peek().is_some()) {
         let mut whole = [line, b"\n"].concat();
-        let is_comment = matches!(skip_white(line).first(), Some(b'#' | b'!'));
+        let is_comment = matches!(skip_whitespace(line).first(), Some(b'#' | b'!'));
         while !is_comment && ends_in_continuation(line) {
             line = lines.next().unwrap_or_default();
             whole.extend([line, b"\n"].concat());
@@ -98,7 +99,7 @@ pub fn escaped(value: &str) -> String {
 }
 
 /// The part of a value that was probably not intended: this format has no trailing comments and no quotes.
-pub(crate) fn not_a_value(value: &str) -> Option<&'static str> {
+pub(crate) fn stray_text(value: &str) -> Option<&'static str> {
     let is_quoted = |quote: char| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
     if value.contains(" #") || value.contains("\t#") {
         Some("the comment after it")
@@ -125,12 +126,12 @@ fn natural_lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-fn is_white(byte: u8) -> bool {
+fn is_whitespace(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | 0x0c)
 }
 
-fn skip_white(bytes: &[u8]) -> &[u8] {
-    &bytes[bytes.iter().take_while(|byte| is_white(**byte)).count()..]
+fn skip_whitespace(bytes: &[u8]) -> &[u8] {
+    &bytes[bytes.iter().take_while(|byte| is_whitespace(**byte)).count()..]
 }
 
 fn ends_in_continuation(bytes: &[u8]) -> bool {
@@ -141,14 +142,14 @@ fn ends_in_continuation(bytes: &[u8]) -> bool {
 fn split(line: &[u8]) -> (&[u8], &[u8]) {
     let mut escaped = false;
     let end = line.iter().position(|byte| {
-        let is_separator = !escaped && (is_white(*byte) || matches!(byte, b'=' | b':'));
+        let is_separator = !escaped && (is_whitespace(*byte) || matches!(byte, b'=' | b':'));
         escaped = *byte == b'\\' && !escaped;
         is_separator
     });
     let (key, rest) = line.split_at(end.unwrap_or(line.len()));
-    let rest = skip_white(rest);
+    let rest = skip_whitespace(rest);
     let value = match rest.first() {
-        Some(b'=' | b':') => skip_white(&rest[1..]),
+        Some(b'=' | b':') => skip_whitespace(&rest[1..]),
         _ => rest,
     };
     (key, value)
@@ -181,7 +182,8 @@ fn unescape(bytes: &[u8]) -> Option<String> {
     Some(String::from_utf16_lossy(&units))
 }
 
-/// Whether a value was UTF-8 before it was read as ISO 8859-1, or has signs outside ASCII that are no letters.
+/// Whether a value was probably UTF-8 before it was read as ISO 8859-1, or has non-ASCII characters other
+/// than letters and digits.
 pub(crate) fn is_misread(value: &str) -> bool {
     let bytes: Result<Vec<u8>, _> = value.chars().map(u8::try_from).collect();
     !value.is_ascii() && bytes.is_ok_and(|bytes| str::from_utf8(&bytes).is_ok())

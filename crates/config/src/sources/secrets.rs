@@ -1,7 +1,7 @@
 //! Redaction of secret settings in the log and in HTTP responses.
 //!
-//! A misspelt key is just the kind that gets logged, so a list of the secret keys is not enough: the value of a key that nobody knows
-//! is shown only if the key is close to one that holds no secret.
+//! A list of the secret keys is not enough, because misspelt keys are the ones that get logged. So the value
+//! of an unknown key is shown only if the key resembles a known key without a secret.
 
 use crate::keys;
 use std::borrow::Cow;

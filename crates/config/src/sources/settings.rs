@@ -1,5 +1,5 @@
-//! Every setting, whichever way it came: the lines of one configuration file and the Java flags beside it, as one table.
-//! The rows in [`keys`] turn its texts into values.
+//! Merges the lines of one configuration file and the Java flags into one table of texts. The parsers in
+//! [`keys`] turn those texts into values.
 
 use super::{
     java_flags::JavaFlags,
@@ -21,7 +21,7 @@ use std::{
 pub enum Origin {
     /// A line of the configuration file, counted from 1.
     Line(usize),
-    /// `-D<name>` in a variable of the environment, or in the file that set it.
+    /// The flag `-D<name>`. `place` is the variable that has it, or the file that set the variable.
     Flag { name: String, place: PathBuf },
 }
 
@@ -29,18 +29,19 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(line) => write!(f, "line {line}"),
-            Self::Flag { name, place } => write!(f, "-D{} in {}", key_without_secret(name), place.display()),
+            Self::Flag { name, place } => {
+                write!(f, "-D{} in {}", key_without_secret(name), place.display())
+            }
         }
     }
 }
 
-/// A key and what it is set to.
 #[derive(Clone, Debug)]
 pub struct Setting {
     pub key: String,
     pub value: String,
     pub origin: Origin,
-    /// `None` if nobody knows the key.
+    /// `None` if neither ZooKeeper nor zkfast knows the key.
     pub treatment: Option<Treatment>,
 }
 
@@ -58,7 +59,7 @@ pub struct Settings {
     pub(crate) file: Option<PathBuf>,
     by_key: BTreeMap<String, Setting>,
     /// Settings without effect: they are set only in a source from which Apache does not read them.
-    pub(crate) idle: Vec<Setting>,
+    pub(crate) misplaced: Vec<Setting>,
     /// The warnings about keys that are set twice, or that were corrected.
     pub(crate) warnings: Vec<ConfigWarning>,
 }
@@ -67,30 +68,29 @@ impl Settings {
     /// Merges the file and the flags. A line overrides a flag, except for `-Djute.maxbuffer`, the only form of that key that
     /// Apache reads.
     pub fn new(file: Option<&Path>, properties: &[Property], flags: &JavaFlags) -> Self {
-        let mut set = Self { file: file.map(Path::to_path_buf), ..Self::default() };
-        let flag = |key: &str, name: &str, value: &str, place: &Path, treatment| Setting {
+        let mut settings = Self { file: file.map(Path::to_path_buf), ..Self::default() };
+        let known = |key: &str| keys::in_flag(key).map(|(treatment, _)| treatment);
+        let flag = |key: &str, (name, value, source): (&str, &str, &Path), treatment| Setting {
             key: key.to_owned(),
             value: value.trim().to_owned(),
-            origin: Origin::Flag { name: name.to_owned(), place: place.to_owned() },
+            origin: Origin::Flag { name: name.to_owned(), place: source.to_owned() },
             treatment,
         };
-        let known = |key: &str| keys::in_flag(key).map(|(treatment, _)| treatment);
-        for (name, value, place) in flags.iter().filter(|(name, ..)| keys::WITHOUT_PREFIX_TOO.contains(name))
-        {
-            set.take(flag(name, name, value, place, known(name)));
+        for entry @ (name, ..) in flags.iter().filter(|(name, ..)| keys::WITHOUT_PREFIX_TOO.contains(name)) {
+            settings.add(flag(name, entry, known(name)));
         }
-        for (name, value, place) in flags.iter() {
+        for entry @ (name, ..) in flags.iter() {
             if let Some(key) = name.strip_prefix("zookeeper.") {
-                // Apache ignores a property of Java's with the prefix, so the one without it wins.
+                // Apache ignores one of Java's properties if it has the prefix, so the plain flag wins.
                 let of_java = keys::in_java(key);
-                let setting = flag(key, name, value, place, known(key).or(of_java));
+                let setting = flag(key, entry, known(key).or(of_java));
                 match keys::in_flag(key) {
                     None if of_java.is_some() && flags.get(key).is_some() => {}
-                    Some((_, Way::File)) => set.idle.push(setting),
-                    _ => set.take(setting),
+                    Some((_, Way::File)) => settings.misplaced.push(setting),
+                    _ => settings.add(setting),
                 }
             } else if let Some(treatment) = keys::in_java(name) {
-                set.take(flag(name, name, value, place, Some(treatment)));
+                settings.add(flag(name, entry, Some(treatment)));
             }
         }
         for Property { key, value, line } in properties {
@@ -99,34 +99,34 @@ impl Settings {
             let (key, value, origin) = (key.clone(), value.clone(), Origin::Line(*line));
             let setting = Setting { key, value, origin, treatment };
             match known {
-                Some((_, Way::Flag)) => set.idle.push(setting),
-                _ => set.take(setting),
+                Some((_, Way::Flag)) => settings.misplaced.push(setting),
+                _ => settings.add(setting),
             }
         }
-        for (name, value, place) in flags.iter().filter(|(name, ..)| *name == keys::FRAME_LIMIT) {
-            set.take(flag(name, name, value, place, known(name)));
+        for entry @ (name, ..) in flags.iter().filter(|(name, ..)| *name == keys::FRAME_LIMIT) {
+            settings.add(flag(name, entry, known(name)));
         }
-        set.idle.retain(|setting| !set.by_key.contains_key(&setting.key));
-        set
+        settings.misplaced.retain(|setting| !settings.by_key.contains_key(&setting.key));
+        settings
     }
 
     /// Adds a setting. The later value wins, and conflicting values are reported.
-    fn take(&mut self, setting: Setting) {
+    fn add(&mut self, setting: Setting) {
         let key = setting.key.clone();
         let Some(old) = self.by_key.insert(key.clone(), setting) else { return };
         let new = &self.by_key[&key];
         if old.value == new.value {
             return;
         }
-        let place = |origin: &Origin| match origin {
+        let describe = |origin: &Origin| match origin {
             Origin::Line(line) => format!("on line {line}"),
             Origin::Flag { .. } => format!("by {origin}"),
         };
         let text = format!(
             "{key} is set {} to '{}' and {} to '{}'; the last one counts.",
-            place(&old.origin),
+            describe(&old.origin),
             without_secret(&key, &old.value),
-            place(&new.origin),
+            describe(&new.origin),
             without_secret(&key, &new.value)
         );
         self.warnings.push(WarningKind::Repeat.about(&*key, text));
@@ -134,7 +134,7 @@ impl Settings {
 
     /// Replaces a `mistyped` setting by `key=value`.
     pub(crate) fn correct(&mut self, mistyped: &Setting, key: &str, value: String, warning: ConfigWarning) {
-        self.idle.retain(|other| other.origin != mistyped.origin);
+        self.misplaced.retain(|other| other.origin != mistyped.origin);
         self.by_key.retain(|_, other| other.origin != mistyped.origin);
         let (origin, treatment) = (mistyped.origin.clone(), Some(Treatment::Obeyed));
         self.by_key.insert(key.to_owned(), Setting { key: key.to_owned(), value, origin, treatment });
@@ -151,7 +151,6 @@ impl Settings {
         self.by_key.get(key).map(|setting| setting.value.as_str())
     }
 
-    /// The value of a key, unless it is empty.
     pub(crate) fn non_empty(&self, key: &str) -> Option<&str> {
         self.text(key).filter(|text| !text.is_empty())
     }
@@ -166,22 +165,20 @@ impl Settings {
         self.all().filter(move |setting| setting.key.starts_with(name.trim_end_matches('*')))
     }
 
-    /// Where a key is set.
     pub(crate) fn origin(&self, key: &str) -> Option<&Origin> {
         self.by_key.get(key).map(|setting| &setting.origin)
     }
 
     /// Attaches the location where `key` is set to `error`.
-    pub(crate) fn blame(&self, key: &str, error: ConfigError) -> ConfigError {
-        let idle = || self.idle.iter().find(|setting| setting.key == key).map(|setting| &setting.origin);
-        match self.origin(key).or_else(idle) {
-            Some(origin) => self.locate(origin, error),
-            None => self.place(error),
+    pub(crate) fn at_key(&self, key: &str, error: ConfigError) -> ConfigError {
+        let misplaced = self.misplaced.iter().find(|setting| setting.key == key);
+        match self.by_key.get(key).or(misplaced) {
+            Some(setting) => self.at_origin(&setting.origin, error),
+            None => self.with_file(error),
         }
     }
 
-    /// Attaches the location of `origin` to `error`.
-    pub(crate) fn locate(&self, origin: &Origin, error: ConfigError) -> ConfigError {
+    pub(crate) fn at_origin(&self, origin: &Origin, error: ConfigError) -> ConfigError {
         match origin {
             Origin::Flag { place, .. } => error.at(Some(place), None),
             Origin::Line(line) => error.at(self.file.as_deref(), Some(*line)),
@@ -189,19 +186,19 @@ impl Settings {
     }
 
     /// Attaches the file name to `error`, unless it already has a location.
-    pub(crate) fn place(&self, error: ConfigError) -> ConfigError {
+    pub(crate) fn with_file(&self, error: ConfigError) -> ConfigError {
         error.at(self.file.as_deref(), None)
     }
 
-    /// A new error about `key`.
     pub(crate) fn error(&self, key: &str, what: impl Into<String>, fix: impl Into<String>) -> ConfigError {
-        self.blame(key, ConfigError::new(what, fix))
+        self.at_key(key, ConfigError::new(what, fix))
     }
 
-    /// `key` is needed and not there. An unknown key that was probably meant to be it is named.
+    /// The error for a required `key` that is not set. It names an unknown key that was probably meant to be
+    /// `key`.
     pub(crate) fn missing(&self, key: &str, fix: &str) -> ConfigError {
         let mut unknown = self.all().filter(|setting| setting.treatment.is_none());
-        self.place(match unknown.find(|setting| keys::likely_meant(&setting.key) == Some(key)) {
+        self.with_file(match unknown.find(|setting| keys::likely_meant(&setting.key) == Some(key)) {
             Some(setting) => ConfigError::new(
                 format!("{key} is not set, but there is {setting}"),
                 format!("Write it as {key}: capital letters count."),
@@ -210,11 +207,11 @@ impl Settings {
         })
     }
 
-    /// A warning for every setting that will not do what it says.
+    /// A warning for every setting that will not have its intended effect.
     pub fn ineffective(&self) -> Vec<ConfigWarning> {
         let mut warnings = Vec::new();
-        let idle = self.idle.iter().map(|setting| (setting, Some(&setting.origin)));
-        for (setting, idle) in self.all().map(|setting| (setting, None)).chain(idle) {
+        let misplaced = self.misplaced.iter().map(|setting| (setting, Some(&setting.origin)));
+        for (setting, misplaced) in self.all().map(|setting| (setting, None)).chain(misplaced) {
             let Setting { key, value, treatment, .. } = setting;
             let mut warn =
                 |kind: WarningKind, text: &str| warnings.push(kind.about(&**key, format!("{setting}{text}")));
@@ -223,11 +220,11 @@ impl Settings {
                     " has letters outside ASCII. Java reads this file as ISO 8859-1; write them as \\uXXXX.";
                 warn(WarningKind::Value, text);
             }
-            if let Some(piece) = properties::not_a_value(value).filter(|_| idle.is_none()) {
+            if let Some(piece) = properties::stray_text(value).filter(|_| misplaced.is_none()) {
                 let text = format!(": {piece} is taken for a part of the value, as with Apache.");
                 warn(WarningKind::StrayText, &text);
             }
-            let text = match (treatment, idle) {
+            let text = match (treatment, misplaced) {
                 (Some(Treatment::Absent { harmless, .. }), _) if value.eq_ignore_ascii_case(harmless) => {
                     continue;
                 }

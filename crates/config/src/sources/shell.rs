@@ -1,31 +1,30 @@
 //! Parses files of shell assignments without a shell: `java.env` and `zookeeper-env.sh` (row O108).
 //!
-//! The parser supports assignments, also after `export`, with quotes, `+=`, `$NAME`, `${NAME}` and `${NAME:-default}`;
-//! such files normally contain nothing else. Anything else would need a shell to be run: it is skipped and reported to
-//! the caller. A value that a command would give stands as [`UNKNOWN`] in its word.
+//! The parser supports assignments, also after `export`, with quotes, `+=`, `$NAME`, `${NAME}` and
+//! `${NAME:-default}`. Such files normally contain nothing else. Any other statement is skipped, and reported
+//! to the caller. The output of a command, as in `$(hostname)`, is replaced by [`UNKNOWN`].
 
 use std::collections::BTreeMap;
 
 /// Placeholder for a part of a value that only a shell could evaluate. Real configurations do not contain this character.
 pub const UNKNOWN: char = '\u{FFFC}';
 
-/// An expansion that would make a word longer is [`UNKNOWN`]: each line of a file can double a value. Linux
-/// passes no longer variable to a program (`MAX_ARG_STRLEN`).
+/// An expansion that would make a word longer than this becomes [`UNKNOWN`], because each line of a file can
+/// double a value. Linux has the same limit for a variable (`MAX_ARG_STRLEN`).
 const WORD_BYTES_MAX: usize = 128 << 10;
 
 /// Deeper levels of `${A:-${B:-...}}` are [`UNKNOWN`], because each level takes stack.
 const NESTING_MAX: usize = 32;
 
-/// A statement that was passed over.
+/// A statement or block that the parser does not support.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PassedOver {
+pub(crate) struct SkippedStatement {
     /// Its first line, counted from 1.
     pub(crate) line: usize,
-    /// As it is written.
     pub(crate) text: String,
 }
 
-impl PassedOver {
+impl SkippedStatement {
     /// The variables that it seems to set.
     pub(crate) fn assigned(&self) -> impl Iterator<Item = &str> {
         let words = self.text.split(|char: char| char.is_whitespace() || ";&|(){".contains(char));
@@ -35,19 +34,19 @@ impl PassedOver {
     }
 }
 
-/// Carries out the assignments of `script` on `variables`, in order.
-pub(crate) fn assign(script: &str, variables: &mut BTreeMap<String, String>) -> Vec<PassedOver> {
+/// Applies the assignments of `script` to `variables`, in order. Returns the statements that were skipped.
+pub(crate) fn assign(script: &str, variables: &mut BTreeMap<String, String>) -> Vec<SkippedStatement> {
     let mut reader = Reader { rest: script, line: 1, nesting: 0 };
-    let mut passed_over = Vec::new();
-    // A block, such as an `if`, that is being passed over: how deep we are in it, and where it began.
-    let (mut depth, mut begun) = (0_usize, (script, 1));
+    let mut skipped = Vec::new();
+    // The nesting depth within a skipped block, such as an `if`, and the start of the outermost statement.
+    let (mut depth, mut start, mut line) = (0_usize, script, 1);
     loop {
         reader.skip_blank();
         if reader.rest.is_empty() {
             break;
         }
         if depth == 0 {
-            begun = (reader.rest, reader.line);
+            (start, line) = (reader.rest, reader.line);
         }
         let statement = reader.statement(variables);
         depth += statement.opens;
@@ -56,15 +55,15 @@ pub(crate) fn assign(script: &str, variables: &mut BTreeMap<String, String>) -> 
         if depth > 0 {
             continue;
         }
-        if is_inside || statement.is_chained || !carry_out(&statement.words, variables) {
-            let text = begun.0[..begun.0.len() - reader.rest.len()].trim().to_owned();
-            passed_over.push(PassedOver { line: begun.1, text });
+        if is_inside || statement.is_chained || !execute(&statement.words, variables) {
+            let text = start[..start.len() - reader.rest.len()].trim().to_owned();
+            skipped.push(SkippedStatement { line, text });
         }
     }
     if depth > 0 {
-        passed_over.push(PassedOver { line: begun.1, text: begun.0.trim().to_owned() });
+        skipped.push(SkippedStatement { line, text: start.trim().to_owned() });
     }
-    passed_over
+    skipped
 }
 
 /// A shell word: its source text and its expanded value.
@@ -74,7 +73,7 @@ struct Word<'a> {
 }
 
 impl Word<'_> {
-    /// `NAME=value` or `NAME+=value`: name, whether it adds, and value.
+    /// Parses `NAME=value` or `NAME+=value` into the name, whether it appends, and the value.
     fn assignment(&self) -> Option<(&str, bool, &str)> {
         let (name, _) = self.raw.split_once('=')?;
         let value = self.text.get(name.len() + 1..)?;
@@ -89,8 +88,9 @@ fn is_name(text: &str) -> bool {
         && text.bytes().all(|byte| is_first(byte) || byte.is_ascii_digit())
 }
 
-/// Executes a command if it consists only of assignments.
-fn carry_out(words: &[Word<'_>], variables: &mut BTreeMap<String, String>) -> bool {
+/// Executes a command if it consists only of assignments, or is harmless. Returns `false` if it is
+/// unsupported.
+fn execute(words: &[Word<'_>], variables: &mut BTreeMap<String, String>) -> bool {
     let (is_export, rest) = match words {
         [] => return true,
         [first, rest @ ..] if ["export", "readonly"].contains(&first.raw) => (true, rest),
@@ -100,7 +100,7 @@ fn carry_out(words: &[Word<'_>], variables: &mut BTreeMap<String, String>) -> bo
         }
         // `: "${NAME:=value}"` assigns.
         [first, rest @ ..] if first.raw == ":" => return !rest.iter().any(|word| word.raw.contains(":=")),
-        // They change nothing that concerns a server.
+        // These commands change nothing that concerns a server.
         [first, ..] if ["true", "set", "echo"].contains(&first.raw) => return true,
         _ => (false, words),
     };
@@ -110,9 +110,11 @@ fn carry_out(words: &[Word<'_>], variables: &mut BTreeMap<String, String>) -> bo
     }
     for word in rest {
         // Each assignment sees the earlier ones, unless they are arguments of a command.
-        let anew = Reader { rest: word.raw, line: 0, nesting: 0 }.word(variables);
-        let Some((name, adds, value)) = (if is_export { word } else { &anew }).assignment() else { continue };
-        let before = if adds { variables.get(name).cloned().unwrap_or_default() } else { String::new() };
+        let again = Reader { rest: word.raw, line: 0, nesting: 0 }.word(variables);
+        let Some((name, appends, value)) = (if is_export { word } else { &again }).assignment() else {
+            continue;
+        };
+        let before = if appends { variables.get(name).cloned().unwrap_or_default() } else { String::new() };
         variables.insert(name.to_owned(), before + value);
     }
     true
@@ -121,9 +123,9 @@ fn carry_out(words: &[Word<'_>], variables: &mut BTreeMap<String, String>) -> bo
 #[derive(Default)]
 struct Statement<'a> {
     words: Vec<Word<'a>>,
-    /// Several commands, of which one depends on the other.
+    /// The statement has a pipe, a redirection, a subshell, `&&` or `||`.
     is_chained: bool,
-    /// Blocks that begin and end here.
+    /// The numbers of blocks that the statement opens and closes.
     opens: usize,
     closes: usize,
 }
@@ -147,7 +149,7 @@ impl<'a> Reader<'a> {
         self.advance(self.rest.len() - self.rest.trim_start_matches(is_taken).len())
     }
 
-    /// White space, ends of statements and comments.
+    /// Skips white space, semicolons and comments.
     fn skip_blank(&mut self) {
         loop {
             self.advance_while(|char| [' ', '\t', '\r', '\n', ';'].contains(&char));
@@ -161,7 +163,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// To the end of the line or the next `;`.
+    /// Reads a statement, up to the end of the line or the next `;`.
     fn statement(&mut self, variables: &BTreeMap<String, String>) -> Statement<'a> {
         let mut statement = Statement::default();
         let mut is_first = true;
@@ -263,7 +265,7 @@ impl<'a> Reader<'a> {
         self.advance(1);
         let value = |name: &str| variables.get(name).cloned().unwrap_or_default();
         if self.rest.starts_with('(') {
-            self.advance(closing(self.rest, '(', ')'));
+            self.advance(bracketed_length(self.rest, '(', ')'));
             return UNKNOWN.to_string();
         }
         if self.rest.starts_with('\'') {
@@ -283,7 +285,7 @@ impl<'a> Reader<'a> {
                 Some(_) => value(name),
             };
         }
-        let whole = self.advance(closing(self.rest, '{', '}'));
+        let whole = self.advance(bracketed_length(self.rest, '{', '}'));
         let inner = whole[1..].strip_suffix('}').unwrap_or(&whole[1..]);
         let end =
             inner.find(|char: char| char != '_' && !char.is_ascii_alphanumeric()).unwrap_or(inner.len());
@@ -310,8 +312,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Bytes up to and with the bracket that closes the one at the start.
-fn closing(text: &str, open: char, close: char) -> usize {
+/// The length of `text` up to and including the bracket that closes its first character.
+fn bracketed_length(text: &str, open: char, close: char) -> usize {
     let mut depth = 0;
     for (at, char) in text.char_indices() {
         depth += i32::from(char == open) - i32::from(char == close);
@@ -326,24 +328,23 @@ fn closing(text: &str, open: char, close: char) -> usize {
 mod tests {
     use super::*;
 
-    /// Variables as `sh` leaves them, and what is passed over.
-    fn check(script: &str, expected: &[(&str, &str)], passed_over: &[&str]) {
+    /// Compares the variables with those that `sh` would leave, and checks the skipped statements.
+    fn check(script: &str, expected: &[(&str, &str)], skipped: &[&str]) {
         let mut variables = BTreeMap::from([("OLD".to_owned(), "-Dold=1".to_owned())]);
-        let passed = assign(script, &mut variables);
+        let reported = assign(script, &mut variables);
         for (name, value) in expected {
             assert_eq!(variables.get(*name).map(String::as_str), Some(*value), "{name} in {script:?}");
         }
-        assert_eq!(passed.iter().map(|one| one.text.as_str()).collect::<Vec<_>>(), passed_over, "{script:?}");
+        assert_eq!(reported.iter().map(|one| one.text.as_str()).collect::<Vec<_>>(), skipped, "{script:?}");
     }
 
-    /// Expected values are those of `dash`.
-    /// Danger: flags are lost, or found where none are, and nobody says so.
+    /// Danger: flags are lost or invented without a warning. The expected values are those of `dash`.
     #[test]
     fn uncommon_syntax_is_parsed_or_reported() {
         let run = |script: &str| {
             let mut variables = BTreeMap::new();
-            let passed = assign(script, &mut variables);
-            (variables.get("A").cloned(), passed.len())
+            let reported = assign(script, &mut variables);
+            (variables.get("A").cloned(), reported.len())
         };
         assert_eq!(run("A=$'-Dx=1'"), (Some("-Dx=1".to_owned()), 0));
         assert_eq!(run(": \"${A:=1}\""), (None, 1));

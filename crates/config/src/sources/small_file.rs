@@ -9,10 +9,7 @@ use std::{
 /// No file of options, logins or keys is larger.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// The contents of a regular file. A pipe is not opened, because that could block.
-///
-/// # Errors
-/// It is unreadable, too large, or no regular file.
+/// The contents of a regular file of at most 4 MiB. A pipe is not opened, because that could block.
 pub fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
     let metadata = fs::metadata(path)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {

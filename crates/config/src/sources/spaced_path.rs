@@ -17,7 +17,7 @@ enum DirectoryUse {
     Written,
 }
 
-fn examine(directory: &str) -> DirectoryUse {
+fn use_of(directory: &str) -> DirectoryUse {
     let directory = Path::new(directory);
     let entries = fs::read_dir(directory.join("version-2")).into_iter().flatten().flatten();
     let uses = entries.map(|entry| match entry.file_name().to_string_lossy() {
@@ -29,20 +29,20 @@ fn examine(directory: &str) -> DirectoryUse {
     uses.chain(by_id).max().unwrap_or(DirectoryUse::Unused)
 }
 
-/// The directory that `value` stands for: Java's, unless the trimmed one holds more. If both have data, it is
-/// the trimmed one, so that `stop` finds a server of an earlier release.
+/// The directory to use for `value`. It is the untrimmed name, as in Java, unless the trimmed directory holds
+/// more. If both have data, it is the trimmed one, so that `stop` finds a server of an earlier release.
 pub fn resolve(value: &str) -> &str {
     let trimmed = value.trim();
     if trimmed == value {
         return value;
     }
-    let is_used = trimmed.is_empty() || is_ambiguous(value) || examine(trimmed) > examine(value);
-    if is_used { trimmed } else { value }
+    let prefers_trimmed = trimmed.is_empty() || is_ambiguous(value) || use_of(trimmed) > use_of(value);
+    if prefers_trimmed { trimmed } else { value }
 }
 
 /// Whether both directories have data.
 pub(crate) fn is_ambiguous(value: &str) -> bool {
     let names = [value, value.trim()];
-    let is_one = || fs::canonicalize(names[0]).ok() == fs::canonicalize(names[1]).ok();
-    names[0] != names[1] && names.iter().all(|name| examine(name) == DirectoryUse::Written) && !is_one()
+    let is_same = || fs::canonicalize(names[0]).ok() == fs::canonicalize(names[1]).ok();
+    names[0] != names[1] && names.iter().all(|name| use_of(name) == DirectoryUse::Written) && !is_same()
 }

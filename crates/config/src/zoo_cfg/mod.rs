@@ -1,8 +1,8 @@
 //! `zoo.cfg`, read as Apache ZooKeeper 3.10 reads it (`QuorumPeerConfig`), as one [`Config`] of groups.
 //!
-//! A mistake stops the start, with file and line, only if going on could lose data, allow two leaders or
-//! admit a stranger, or if a required key is missing (rows O4, O5). All others are listed in
-//! [`Config::warnings`]. Host names are not resolved here.
+//! A mistake stops the start only if a required key is missing, or if continuing could lose data, allow two
+//! leaders or admit an unauthenticated party (rows O4, O5). The error names the file and the line. All other
+//! mistakes are listed in [`Config::warnings`]. Host names are not resolved here.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -31,6 +31,9 @@ mod reading;
 pub use crate::keys::server::{is_any, literal};
 pub use reading::ConfigReading;
 
+/// The server ids that `extendedTypesEnabled` allows. Session ids begin with the id, and 255 marks TTL nodes.
+pub const EXTENDED_TYPES_IDS: std::ops::RangeInclusive<i64> = 0..=254;
+
 /// A server's configuration, with the defaults of Apache ZooKeeper 3.9 filled in. Each group is defined in
 /// the module of `keys` that has its rows.
 #[derive(Clone, Debug)]
@@ -47,35 +50,24 @@ pub struct Config {
     pub server_id: Option<ServerId>,
     /// This server's role: from its line, else from `peerType` (row Q4).
     pub peer_type: PeerType,
-    /// `standaloneEnabled`.
     pub standalone_enabled: bool,
     /// The keys that only a member of an ensemble needs.
     pub member: MemberKeys,
     /// The plain client port.
     pub listen: ListenKeys,
-    /// The tick and the timeouts of sessions.
     pub sessions: SessionKeys,
-    /// The limits on connections and requests.
     pub limits: LimitKeys,
-    /// The optional features of znodes.
     pub tree: TreeKeys,
-    /// The transaction log and snapshots.
     pub storage: StorageKeys,
-    /// The deletion of old snapshots and logs.
     pub purging: PurgeKeys,
-    /// `4lw.commands.whitelist`.
     pub whitelist: Whitelist,
     /// `memoryLimit`, or what the cgroup or the machine allows.
     pub memory_limit: MemoryLimit,
-    /// The exemptions from ACL checks.
     pub access: AccessKeys,
     /// The authentication schemes and throttles applied to clients.
     pub protection: Protection,
-    /// The HTTP endpoints.
     pub admin: AdminKeys,
-    /// The server log and the audit log.
     pub reports: ReportKeys,
-    /// ClickHouse Keeper's protocol extensions.
     pub keeper: KeeperKeys,
     /// TLS for clients.
     pub tls: ClientTls,
@@ -131,7 +123,7 @@ impl Config {
             return Err(ConfigError::new(what, "Save the file as UTF-8.").at(file, Some(line.line)));
         }
         let mut settings = Settings::new(file, &properties, flags);
-        guard::settle(&mut settings, flags)?;
+        guard::correct_mistyped(&mut settings, flags)?;
         let mut cfg = Self::from_settings(settings, flags, data_dir)?;
         cfg.reading.bytes = bytes.to_vec();
         Ok(cfg)
@@ -143,12 +135,12 @@ impl Config {
         flags: &JavaFlags,
         data_dir: Option<&Path>,
     ) -> Result<Self, ConfigError> {
-        let set = KeyReader::new(&settings);
-        let cfg = Self::read_groups(&set, flags, data_dir);
+        let reader = KeyReader::new(&settings);
+        let cfg = Self::read_groups(&reader, flags, data_dir);
         if cfg.is_ok() {
-            set.validate_rest();
+            reader.validate_unread();
         }
-        let report = set.into_report();
+        let report = reader.into_report();
         // A refused value may have caused the other error.
         let mut cfg = report.refusal.clone().map_or(cfg, Err)?;
         cfg.warnings = report.warnings.iter().map(|warning| warning.text.clone()).collect();
@@ -163,17 +155,17 @@ impl Config {
     /// A member has no valid `myid`, or its line is missing or contradicts other keys.
     pub fn with_role(mut self) -> Result<Self, ConfigError> {
         let mut reading = std::mem::take(&mut self.reading);
-        let set = KeyReader::new(&reading.settings);
+        let reader = KeyReader::new(&reading.settings);
         match my_id::read(&self.data_dir) {
             Ok(id) => self.server_id = id,
             Err(error) if self.is_distributed() => return Err(error),
-            Err(error) => set.warn(None, format!("{error} A standalone server does not need the file.")),
+            Err(error) => reader.warn(None, format!("{error} A standalone server does not need the file.")),
         }
-        if let Some(file) = &set.file {
-            ensemble::files::keep_removed_server(&mut self, &set, file);
+        if let Some(file) = &reader.file {
+            ensemble::files::keep_removed_server(&mut self, &reader, file);
         }
-        self.settle_role(&set).map_err(|error| set.place(error).with_causes(&self.typos))?;
-        let warnings = set.into_report().warnings;
+        self.apply_own_line(&reader).map_err(|error| reader.with_file(error).with_typos(&self.typos))?;
+        let warnings = reader.into_report().warnings;
         self.warnings.extend(warnings.iter().map(|warning| warning.text.clone()));
         reading.report.warnings.extend(warnings);
         Ok(Self { reading, ..self })
@@ -184,7 +176,7 @@ impl Config {
         self.memory_limit = KeyReader::new(&self.reading.settings).get(server::MEMORY_LIMIT);
     }
 
-    /// Is this one server of several? Else it runs alone (row Q3).
+    /// Whether this server is a member of an ensemble, and not standalone (row Q3).
     pub fn is_distributed(&self) -> bool {
         is_distributed(&self.ensemble, self.standalone_enabled)
     }
@@ -192,7 +184,7 @@ impl Config {
     /// This member's ensemble settings; `None` for a standalone server.
     ///
     /// # Panics
-    /// On a value that [`Config::load`] did not make: without `myid`, or with one that no line has.
+    /// If `myid` is missing or names no server line. [`Config::load`] refuses both.
     pub fn ensemble_settings(&self) -> Option<EnsembleSettings> {
         if !self.is_distributed() {
             return None;
@@ -209,52 +201,56 @@ impl Config {
     }
 
     /// Keys are read in the order in which their mistakes are reported.
-    fn read_groups(set: &KeyReader, flags: &JavaFlags, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
-        set.warnings.iter().for_each(|warning| set.add_warning(warning.clone()));
-        let (data_dir, data_log_dir) = storage::directories(set, data_dir)?;
-        set.ineffective().into_iter().for_each(|warning| set.add_warning(warning));
-        protection::warn_of_unenforced_schemes(set);
-        let listen = ListenKeys::read(set);
-        let sessions = SessionKeys::read(set)?;
-        set.get(member::ELECTION_ALGORITHM);
-        let (peer_type, standalone_enabled) = (set.get(member::PEER_TYPE), set.get(member::STANDALONE));
-        let lines = ensemble::lines::read(set)?;
+    fn read_groups(
+        reader: &KeyReader,
+        flags: &JavaFlags,
+        data_dir: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
+        reader.warnings.iter().for_each(|warning| reader.add_warning(warning.clone()));
+        let (data_dir, data_log_dir) = storage::directories(reader, data_dir)?;
+        reader.ineffective().into_iter().for_each(|warning| reader.add_warning(warning));
+        protection::warn_of_unenforced_schemes(reader);
+        let listen = ListenKeys::read(reader);
+        let sessions = SessionKeys::read(reader)?;
+        reader.get(member::ELECTION_ALGORITHM);
+        let (peer_type, standalone_enabled) = (reader.get(member::PEER_TYPE), reader.get(member::STANDALONE));
+        let lines = ensemble::lines::read(reader)?;
         let is_distributed = is_distributed(&lines, standalone_enabled);
         Ok(Self {
-            file: set.file.clone(),
+            file: reader.file.clone(),
             data_dir,
             data_log_dir,
             ensemble: lines.clone(),
             server_id: None,
             peer_type,
             standalone_enabled,
-            purging: PurgeKeys::read(set),
-            member: MemberKeys::read(set, sessions.tick_ms, is_distributed)?,
+            purging: PurgeKeys::read(reader),
+            member: MemberKeys::read(reader, sessions.tick_ms, is_distributed)?,
             listen,
             sessions,
-            limits: LimitKeys::read(set),
-            whitelist: set.get(server::WHITELIST),
-            storage: StorageKeys::read(set),
-            memory_limit: set.get(server::MEMORY_LIMIT),
-            protection: Protection::read(set, tls::has_x509(set, &lines))?,
-            admin: AdminKeys::read(set),
-            keeper: KeeperKeys::read(set),
-            reports: ReportKeys::read(set),
-            tls: ClientTls::read(set, &lines)?,
-            sasl: SaslKeys::read(set, flags),
-            tree: TreeKeys::read(set),
-            access: AccessKeys::read(set),
+            limits: LimitKeys::read(reader),
+            whitelist: reader.get(server::WHITELIST),
+            storage: StorageKeys::read(reader),
+            memory_limit: reader.get(server::MEMORY_LIMIT),
+            protection: Protection::read(reader, tls::has_x509(reader, &lines))?,
+            admin: AdminKeys::read(reader),
+            keeper: KeeperKeys::read(reader),
+            reports: ReportKeys::read(reader),
+            tls: ClientTls::read(reader, &lines)?,
+            sasl: SaslKeys::read(reader, flags),
+            tree: TreeKeys::read(reader),
+            access: AccessKeys::read(reader),
             warnings: Vec::new(),
             typos: Vec::new(),
             reading: ConfigReading::default(),
         })
     }
 
-    /// Applies `myid`: this server's line gives client address and role (rows Q2, Q3, Q4).
-    fn settle_role(&mut self, set: &KeyReader) -> Result<(), ConfigError> {
+    /// Takes the role and the client addresses from the server line that `myid` selects (rows Q2, Q3, Q4).
+    fn apply_own_line(&mut self, reader: &KeyReader) -> Result<(), ConfigError> {
         let distributed = self.is_distributed();
         if let Some(notice) = ensemble::size_notice(&self.ensemble) {
-            set.warn(None, notice);
+            reader.warn(None, notice);
         }
         let id = match self.server_id {
             Some(id) => id,
@@ -272,80 +268,81 @@ impl Config {
         };
         let Some(line) = self.ensemble.member(id) else {
             if distributed {
-                let ids: Vec<String> =
-                    self.ensemble.members.iter().map(|member| member.id.to_string()).collect();
-                let removed = match self.ensemble.version {
-                    0 => "",
-                    _ => {
-                        " If a reconfig has removed this server and it is to come back, start it with the lines of the members and its own in \
-                          zoo.cfg, then add it with 'zkfast members add'."
-                    }
-                };
-                return Err(ConfigError::new(
-                    format!(
-                        "myid says {id}, but there is no server.{id} line (there are: {})",
-                        ids.join(", ")
-                    ),
-                    format!("Correct {} or add the line.{removed}", self.data_dir.join("myid").display()),
-                ));
+                return Err(self.missing_line(id));
             }
             return Ok(());
         };
-        if self.tree.extended_types && !(0..=0xfe).contains(&id.0) {
+        if self.tree.extended_types && !EXTENDED_TYPES_IDS.contains(&id.0) {
             return Err(ConfigError::new(
                 format!("myid {id} is above 254, and extendedTypesEnabled=true"),
                 "Give this server an id from 0 to 254: session ids begin with it, and 255 marks nodes with a TTL.",
             ));
         }
         let role = PeerType::of(line);
-        if set.has(member::PEER_TYPE) && role != self.peer_type {
+        if reader.has(member::PEER_TYPE) && role != self.peer_type {
             let text = format!(
                 "peerType says {}, but server.{id} says {role}; the server line counts.",
                 self.peer_type
             );
-            set.warn(member::PEER_TYPE.name, text);
+            reader.warn(member::PEER_TYPE.name, text);
         }
         self.peer_type = role;
         if let Some(line) = &line.secure
-            && let Err(fix) = take_secure_port(&mut self.tls, line)
+            && let Err(fix) = apply_secure_port(&mut self.tls, line)
         {
-            set.warn(None, format!("the TLS port {line} in this server's line has no effect. {fix}"));
+            reader.warn(None, format!("the TLS port {line} in this server's line has no effect. {fix}"));
         }
-        if let Some(HostPort { host, port }) = &line.client {
-            let other_port = self.listen.port.is_some_and(|own| own != *port);
-            let own_host = self.listen.host.take().filter(|own| !is_any(own) && own != host);
-            let (own, line) = (own_host.as_deref().and_then(literal), literal(host));
-            let other_host = own.is_some() && line.is_some() && own != line;
-            // The line's host may open the port to more callers than `clientPortAddress` does.
-            if other_host {
-                return Err(ConfigError::new(
-                    format!(
-                        "server.{id} says clients connect to {host}:{port}, clientPort and clientPortAddress differ"
-                    ),
-                    "Remove clientPort and clientPortAddress, or make them equal.",
-                ));
-            }
-            if other_port {
-                set.warn(&*format!("server.{id}"), format!(
-                    "server.{id} says clients connect to port {port}, and clientPort differs; the server line counts. Remove clientPort."
-                ));
-            }
-            self.listen.port = Some(*port);
-            self.listen.host = Some(host.clone());
-            // Host names and addresses that differ as text may still resolve to the same address.
-            self.listen.host_too = own_host.filter(|_| own.is_none() || own != line);
-            // A line with only a port must not open the addresses that a name in `clientPortAddress`
-            // excludes.
-            if is_any(host) && self.listen.host_too.is_some() {
-                self.listen.host = self.listen.host_too.take();
-            }
+        line.client.as_ref().map_or(Ok(()), |client| apply_client_port(&mut self.listen, id, client, reader))
+    }
+
+    /// The error for a `myid` that no server line has.
+    fn missing_line(&self, id: ServerId) -> ConfigError {
+        let ids = Vec::from_iter(self.ensemble.members.iter().map(|member| member.id.to_string())).join(", ");
+        let mut fix = format!("Correct {} or add the line.", self.data_dir.join("myid").display());
+        if self.ensemble.version != 0 {
+            fix += " If a reconfig has removed this server and it is to come back, start it with the lines of \
+                    the members and its own in zoo.cfg, then add it with 'zkfast members add'.";
         }
-        Ok(())
+        ConfigError::new(format!("myid says {id}, but there is no server.{id} line (there are: {ids})"), fix)
     }
 }
 
+/// Applies the client address in the line of this server, `id`. It overrides `clientPort`.
+fn apply_client_port(
+    listen: &mut ListenKeys,
+    id: ServerId,
+    HostPort { host, port }: &HostPort,
+    reader: &KeyReader,
+) -> Result<(), ConfigError> {
+    let key_host = listen.host.take().filter(|own| !is_any(own) && own != host);
+    let (key_ip, line_ip) = (key_host.as_deref().and_then(literal), literal(host));
+    // The line's host may open the port to more callers than `clientPortAddress` does.
+    if key_ip.is_some() && line_ip.is_some() && key_ip != line_ip {
+        return Err(ConfigError::new(
+            format!(
+                "server.{id} says clients connect to {host}:{port}, clientPort and clientPortAddress differ"
+            ),
+            "Remove clientPort and clientPortAddress, or make them equal.",
+        ));
+    }
+    if listen.port.is_some_and(|own| own != *port) {
+        reader.warn(&*format!("server.{id}"), format!(
+            "server.{id} says clients connect to port {port}, and clientPort differs; the server line counts. Remove clientPort."
+        ));
+    }
+    listen.port = Some(*port);
+    listen.host = Some(host.clone());
+    // Host names and addresses that differ as text may still resolve to the same address.
+    listen.alternate_host = key_host.filter(|_| key_ip.is_none() || key_ip != line_ip);
+    // A line with only a port must not open the addresses that a name in `clientPortAddress` excludes.
+    if is_any(host) && listen.alternate_host.is_some() {
+        listen.host = listen.alternate_host.take();
+    }
+    Ok(())
+}
+
 /// Applies the TLS port in this server's line. Returns the fix if that port is not opened.
-fn take_secure_port(tls: &mut ClientTls, line: &HostPort) -> Result<(), &'static str> {
+fn apply_secure_port(tls: &mut ClientTls, line: &HostPort) -> Result<(), &'static str> {
     if tls.keys.key_store.is_none() {
         return Err("Set ssl.keyStore.location and ssl.trustStore.location.");
     }

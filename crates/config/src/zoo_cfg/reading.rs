@@ -1,4 +1,5 @@
-//! The texts behind a [`Config`](super::Config), for messages and for comparisons with another configuration.
+//! The unparsed texts of a [`Config`](super::Config), for messages and for comparisons with another
+//! configuration.
 
 use crate::{
     MemoryLimit,

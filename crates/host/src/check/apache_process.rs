@@ -14,7 +14,8 @@ use std::{
 use zkfast_config::{JavaFlags, JvmProcess};
 use zkfast_procfs::{ProcessStat, descriptors, listening_sockets};
 
-/// More than the error of a process's start time, and less than a JVM takes to reach its configuration.
+/// The tolerance for a process's start time. It exceeds the measuring error, and a JVM takes longer to read
+/// its configuration.
 const START_PRECISION: Duration = Duration::from_millis(50);
 
 pub(super) struct ApacheProcess {
@@ -22,10 +23,9 @@ pub(super) struct ApacheProcess {
     pub(super) flags: JavaFlags,
     /// The path at which its `zoo.cfg` can be opened.
     pub(super) config: PathBuf,
-    /// Its working directory.
     pub(super) directory: PathBuf,
     pub(super) listeners: Vec<SocketAddr>,
-    /// From the name of its jar.
+    /// Its version, from the name of its jar.
     pub(super) version: Option<String>,
     /// The entries of its class path, as it sees them.
     class_path: Vec<PathBuf>,
@@ -34,11 +34,8 @@ pub(super) struct ApacheProcess {
 }
 
 impl ApacheProcess {
-    /// The JVM that is `running`, or that listens on one of `addresses`. Without addresses, the JVM that was
-    /// started with the file `config`.
-    ///
-    /// # Errors
-    /// The reason, if no such process can be read.
+    /// Finds the JVM that has the PID `running`, or that listens on one of `addresses`. Without addresses, it
+    /// finds the JVM that was started with the file `config`.
     pub(super) fn find(
         config: &Path,
         addresses: &[SocketAddr],
@@ -46,7 +43,7 @@ impl ApacheProcess {
     ) -> Result<Self, String> {
         let jvms = Vec::from_iter(JvmProcess::pids());
         let sockets = if jvms.is_empty() { BTreeMap::new() } else { listening_sockets() };
-        let identity = |file: &Path| fs::metadata(file).ok().map(|found| (found.dev(), found.ino()));
+        let file_id = |file: &Path| fs::metadata(file).ok().map(|found| (found.dev(), found.ino()));
         for pid in jvms {
             let Ok((listeners, version)) = open_files(pid, &sockets) else { continue };
             if running == Some(pid) || listens_on(&listeners, addresses) {
@@ -54,7 +51,7 @@ impl ApacheProcess {
             }
             if addresses.is_empty()
                 && let Ok(process) = Self::read(pid, listeners, version)
-                && identity(config).is_some_and(|own| identity(&process.config) == Some(own))
+                && file_id(config).is_some_and(|own| file_id(&process.config) == Some(own))
             {
                 return Ok(process);
             }
@@ -102,12 +99,12 @@ impl ApacheProcess {
         };
         let (config, flags) = (locate(config), command.flags);
         let is_class_path =
-            |pair: &&[String]| ["-cp", "-classpath", "--class-path"].contains(&pair[0].as_str());
-        let class_path = jvm.arguments.windows(2).rfind(is_class_path).map(|pair| pair[1].clone());
+            |[option, _]: &&[String; 2]| ["-cp", "-classpath", "--class-path"].contains(&&**option);
+        let class_path = jvm.arguments.array_windows().rfind(is_class_path).map(|[_, value]| value.clone());
         let class_path = class_path.unwrap_or_else(|| variable("CLASSPATH")).split(':').map(locate).collect();
         let locale = ["LC_ALL", "LC_CTYPE", "LANG"].map(variable).into_iter().find(|name| !name.is_empty());
         let has_utf_8 = match flags.get("file.encoding") {
-            // JEP 400.
+            // From Java 18 on, the default is UTF-8 (JEP 400).
             None if java_release(pid).is_some_and(|release| release >= 18) => true,
             None | Some("COMPAT") => is_utf_8(&locale.unwrap_or_default()),
             Some(charset) => is_utf_8(charset),
@@ -120,7 +117,7 @@ fn is_utf_8(name: &str) -> bool {
     name.to_ascii_lowercase().replace('-', "").contains("utf8")
 }
 
-/// Such as 17, from the file `release` of the JDK. It is 1 for Java 8.
+/// The JVM's major version, such as 17, from the JDK's file `release`. It is 1 for Java 8.
 fn java_release(pid: i32) -> Option<u32> {
     let program = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
     let home = program.parent()?.parent()?.display();

@@ -1,4 +1,5 @@
-//! Checks of key stores, trust stores and logins. They are loaded by the server's own code, and what that logs becomes a finding.
+//! Checks of key stores, trust stores and logins. The server's own code loads them, and each warning or error
+//! that it logs becomes a finding.
 
 use std::{
     net::TcpStream,
@@ -49,7 +50,7 @@ fn logged(topic: &'static str) -> Vec<Diagnosis> {
     lines.into_iter().map(finding).collect()
 }
 
-/// Loads all that `cfg` names. Takes over the process's logger.
+/// Loads all stores and logins that `cfg` names. Installs the process's logger.
 pub(super) fn examine(cfg: &Config) -> (Vec<Diagnosis>, LinkSecurity) {
     if log::set_logger(&COLLECTOR).is_ok() {
         log::set_max_level(LevelFilter::Warn);
@@ -60,10 +61,9 @@ pub(super) fn examine(cfg: &Config) -> (Vec<Diagnosis>, LinkSecurity) {
         zkfast_tls::admin::credentials(cfg).map(|(own, _)| own),
         cfg.admin.secure_metrics.as_ref().map(|metrics| Credentials::load(&metrics.keys)).transpose(),
     ];
-    let security =
-        cfg.is_distributed().then(|| LinkSecurity::load(cfg).map_err(|error| loaded.push(Err(error))));
-    let security = security.and_then(Result::ok).unwrap_or_default();
-    findings.extend(as_peers_see_it(cfg, &security));
+    let security = cfg.is_distributed().then(|| LinkSecurity::load(cfg)).transpose();
+    let security = security.map_err(|error| loaded.push(Err(error))).ok().flatten().unwrap_or_default();
+    findings.extend(rejected_by_peers(cfg, &security));
     loaded.extend([security.credentials(), security.separate_credentials()].map(|found| Ok(found.cloned())));
     for outcome in loaded {
         match outcome {
@@ -89,8 +89,9 @@ pub(super) fn examine(cfg: &Config) -> (Vec<Diagnosis>, LinkSecurity) {
     (findings, security)
 }
 
-/// Whether members with this server's trust store accept its certificate, for the host of its `server` line.
-pub(super) fn as_peers_see_it(cfg: &Config, security: &LinkSecurity) -> Option<Diagnosis> {
+/// A warning if members with this server's trust store would reject its certificate for the host of its
+/// `server` line.
+pub(super) fn rejected_by_peers(cfg: &Config, security: &LinkSecurity) -> Option<Diagnosis> {
     let own = cfg.ensemble.member(cfg.server_id?)?;
     let reason = security.refusal()?;
     Some(Diagnosis::warning(

@@ -6,7 +6,7 @@ use std::{
 };
 use zkfast_procfs::{Cgroup, read_text};
 
-/// The CPUs' worth of time that the process may use; `None` without a quota.
+/// The smallest quota, as a number of CPUs; `None` without a quota.
 pub(super) fn cpu_quota() -> Option<f64> {
     let quota = |dir: PathBuf| {
         let read = |name: &str| fs::read_to_string(dir.join(name)).ok();

@@ -1,5 +1,6 @@
-//! Checks of what the data directories hold, against the configuration. The start's own code reads the files
-//! that a start needs. `zkfast verify` reads the older files too.
+//! Checks the contents of the data directories against the configuration. Each function returns the findings
+//! for one problem. Only the files that a start needs are read, by the start's own code. `zkfast verify`
+//! reads the older files too.
 
 use super::diagnosis::Diagnosis;
 use crate::{
@@ -17,8 +18,8 @@ pub(super) fn dirs(cfg: &Config) -> DataDirs {
     DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir))
 }
 
-/// A start refuses the directories while their `occupant` runs. That is no error if zkfast is to replace that
-/// server, which then has to give up the client port anyway.
+/// The finding for another server that runs on the directories, which makes a start refuse them. It is no
+/// error if that server holds the client port, because zkfast then replaces it and it must stop anyway.
 pub(super) fn occupied(occupant: &Occupant, holds_client_port: bool) -> Diagnosis {
     if holds_client_port {
         let what = format!("{}; zkfast starts only after that server has stopped", occupant.describe());
@@ -27,13 +28,14 @@ pub(super) fn occupied(occupant: &Occupant, holds_client_port: bool) -> Diagnosi
     Diagnosis::error("directories", occupant.to_string(), "")
 }
 
-/// On a shared file system without locks, a start refuses the directory of another host's server.
+/// An error if a server on another host uses the directory, on a shared file system without locks.
 pub(super) fn held_elsewhere(cfg: &Config) -> Option<Diagnosis> {
     let refusal = dirs(cfg).distinct().try_for_each(lock::refuse_other_host).err()?;
     Some(Diagnosis::error("directories", refusal.to_string(), ""))
 }
 
-/// A copy of a member's files starts standalone. A directory that was moved looks the same.
+/// A warning if a standalone server has a copy of a member's files. A directory that was moved looks the
+/// same.
 pub(super) fn copy_of_member(cfg: &Config) -> Option<Diagnosis> {
     let members = member_lines::read(&dirs(cfg).snapshots)?.members.len();
     (members > 1 && !cfg.is_distributed() && known_members::check_standalone(cfg).is_ok()).then(|| {
@@ -45,13 +47,14 @@ pub(super) fn copy_of_member(cfg: &Config) -> Option<Diagnosis> {
             ),
             format!(
                 "If the directory is still meant for a member, put the server lines back. Otherwise, run: {}",
-                known_members::removal(cfg)
+                known_members::removal_command(cfg)
             ),
         )
     })
 }
 
-/// With `reconfigEnabled` the server uses the membership in its data, even if an operator has edited older configuration files.
+/// A warning if the data has a newer membership than the configuration files. With `reconfigEnabled`, the
+/// server uses that one, even if an operator has edited the files.
 pub(super) fn newer_members(cfg: &Config) -> Option<Diagnosis> {
     let stored = known_members::stored_if_newer(cfg)?;
     Some(Diagnosis::warning(
@@ -64,7 +67,7 @@ pub(super) fn newer_members(cfg: &Config) -> Option<Diagnosis> {
     ))
 }
 
-/// After a reconfiguration the server rewrites `zoo.cfg`, and puts a dynamic file beside it.
+/// A warning if the server could not rewrite `zoo.cfg` and create a dynamic file beside it after a reconfig.
 pub(super) fn read_only_files(cfg: &Config) -> Option<Diagnosis> {
     let file = cfg.file.as_deref().filter(|_| cfg.member.reconfig_enabled && cfg.is_distributed())?;
     let directory = std::path::absolute(file).ok()?.parent()?.to_owned();
@@ -79,14 +82,15 @@ pub(super) fn read_only_files(cfg: &Config) -> Option<Diagnosis> {
     ))
 }
 
-/// What a start would do with the data. Calls `inspect` with the tree of each reading.
-pub(super) fn read(cfg: &Config, inspect: &mut dyn FnMut(&Tree)) -> StartForecast {
+/// Predicts what a start would do with the data. Calls `inspect` with the tree each time that the files are
+/// read.
+pub(super) fn forecast_start(cfg: &Config, inspect: &mut dyn FnMut(&Tree)) -> StartForecast {
     let dirs = dirs(cfg);
     forecast::read_steadily(&dirs, || StartForecast::with_tree(cfg, &dirs, inspect), StartForecast::has_fault)
 }
 
-/// The findings of [`read`]. There is an error exactly if the start refuses the data.
-pub(super) fn start(cfg: &Config, found: StartForecast, is_running: bool) -> Vec<Diagnosis> {
+/// The findings for a forecast. They include an error exactly if the start would refuse the data.
+pub(super) fn start_findings(cfg: &Config, found: StartForecast, is_running: bool) -> Vec<Diagnosis> {
     let dirs = dirs(cfg);
     let is_intact = !found.has_fault();
     let mut findings = Vec::new();
@@ -110,7 +114,7 @@ pub(super) fn start(cfg: &Config, found: StartForecast, is_running: bool) -> Vec
         findings.push(Diagnosis::unknown("data", reason, fix));
     }
     if let Some(state) = &found.state {
-        findings.extend(uncuttable_log(state));
+        findings.extend(read_only_torn_log(state));
         findings.extend(valid_files(state).filter(|_| is_intact));
     }
     findings
@@ -125,8 +129,9 @@ fn valid_files(state: &RecoveredState) -> Option<Diagnosis> {
     ))
 }
 
-/// The only old file that a start writes to is a log whose end it cuts off.
-fn uncuttable_log(state: &RecoveredState) -> Option<Diagnosis> {
+/// An error if a start must truncate a log, and cannot. That is the only existing file to which a start
+/// writes.
+fn read_only_torn_log(state: &RecoveredState) -> Option<Diagnosis> {
     let is_denied =
         |log: &&PathBuf| rustix::fs::access(log.as_path(), Access::WRITE_OK) == Err(Errno::ACCESS);
     let log = state.cut_logs.iter().find(is_denied)?;
@@ -140,7 +145,7 @@ fn uncuttable_log(state: &RecoveredState) -> Option<Diagnosis> {
     ))
 }
 
-/// A diverged member starts, but does not serve.
+/// A warning if this member has diverged from its leader. It starts, but does not serve.
 pub(super) fn diverged_member(cfg: &Config) -> Option<Diagnosis> {
     (cfg.is_distributed() && dirs(cfg).snapshots.join(diverged::NAME).exists()).then(|| {
         Diagnosis::warning(

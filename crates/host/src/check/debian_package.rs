@@ -1,7 +1,11 @@
 //! Whether a purge of Debian's `zookeeper` package would delete the data. Operators purge that package once
 //! zkfast has replaced it, and its script runs `rm -rf` on the package's directories, even while in use.
 
-use super::{diagnosis::Diagnosis, disk, service::is_below};
+use super::{
+    diagnosis::Diagnosis,
+    disk,
+    service::{is_below, resolved},
+};
 use crate::text::{absolute_word, shell_word};
 use std::{
     os::unix::fs::MetadataExt,
@@ -28,14 +32,14 @@ pub(super) fn examine(cfg: &Config) -> Vec<Diagnosis> {
     disk::directories(cfg).into_iter().filter(is_exposed).map(finding).collect()
 }
 
-/// The steps that take `dir` out of the package's reach, and leave the data on its volume.
+/// The advice that moves `dir` out of the package's directories, and leaves the data on its volume.
 fn fix(cfg: &Config, key: &str, dir: &Path) -> String {
     let new = if key == "dataDir" { "/var/lib/zookeeper-data" } else { "/var/lib/zookeeper-log" };
-    let real = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    let canonical = resolved(dir);
     let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-    let (mut steps, new) = if !is_below(&real, PURGED) {
+    let (mut steps, new) = if !is_below(&canonical, PURGED) {
         // The purge removes only a link.
-        (Vec::new(), real)
+        (Vec::new(), canonical)
     } else if device(dir).is_some_and(|own| Some(own) != device(Path::new("/var/lib"))) {
         return format!("Stop the server, mount that volume at {new}, and set {key} to its new path.");
     } else {
@@ -58,17 +62,17 @@ fn fix(cfg: &Config, key: &str, dir: &Path) -> String {
 /// The operator may run the steps long after they were printed, so they test for each file themselves.
 fn move_steps(dir: &Path, new: &str) -> Vec<String> {
     let old = absolute_word(dir);
-    let with = |name: &str, action: &str| format!("if [ -e {old}{name} ]; then {action}; fi");
-    let copy = |name: &str| with(name, &format!("cp -pL {old}{name} {new}"));
+    let if_exists = |name: &str, action: &str| format!("if [ -e {old}{name} ]; then {action}; fi");
+    let copy = |name: &str| if_exists(name, &format!("cp -pL {old}{name} {new}"));
     let mut steps = vec![
         format!("mkdir -p {new}"),
-        with("", &format!("chown --reference={old} {new} && chmod --reference={old} {new}")),
+        if_exists("", &format!("chown --reference={old} {new} && chmod --reference={old} {new}")),
         copy("/myid"),
         copy("/zkfast_sessions.log"),
     ];
-    if !dir.join("version-2").canonicalize().is_ok_and(|real| real.starts_with(new)) {
+    if !dir.join("version-2").canonicalize().is_ok_and(|canonical| canonical.starts_with(new)) {
         let action = format!("mv -T {old}/version-2 {new}/version-2 && ln -s {new}/version-2 {old}");
-        steps.push(with("/version-2", &action));
+        steps.push(if_exists("/version-2", &action));
     }
     steps
 }

@@ -1,15 +1,14 @@
-//! The result of one check: the topic, the finding and the suggested fix.
+//! A **finding** is the result of one check: its severity, topic, message and suggested fix.
 
 use serde::Serialize;
 use zkfast_config::StartError;
 
-/// How much a finding matters.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Nothing to do.
     Ok,
-    /// The check could not observe it.
+    /// The check could not determine the result.
     Unknown,
     /// The server runs, but with a risk.
     Warning,
@@ -28,7 +27,6 @@ impl Severity {
     }
 }
 
-/// One result.
 #[derive(Clone, Debug, Serialize)]
 pub struct Diagnosis {
     pub severity: Severity,
@@ -45,11 +43,11 @@ pub struct Diagnosis {
 impl Diagnosis {
     /// Something that the check cannot observe. `fix` says how the operator can.
     pub(super) fn unknown(topic: &'static str, what: impl Into<String>, fix: impl Into<String>) -> Self {
-        Self { severity: Severity::Unknown, topic, what: what.into(), fix: fix.into() }
+        Self { severity: Severity::Unknown, ..Self::warning(topic, what, fix) }
     }
 
     pub(super) fn ok(topic: &'static str, what: impl Into<String>) -> Self {
-        Self { severity: Severity::Ok, topic, what: what.into(), fix: String::new() }
+        Self { severity: Severity::Ok, ..Self::warning(topic, what, "") }
     }
 
     pub(super) fn warning(topic: &'static str, what: impl Into<String>, fix: impl Into<String>) -> Self {

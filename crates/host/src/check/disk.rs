@@ -8,21 +8,23 @@ use std::{
 };
 
 use indicatif::HumanBytes;
-use rustix::fs::{Access, access as may};
+use rustix::fs::{Access, access};
 
 use super::diagnosis::Diagnosis;
 use crate::{launch::prerequisites, text::shell_word};
 use zkfast_config::Config;
 use zkfast_storage::{DataDirs, OnlyCopies};
 
-/// A median above this is warned of. Every write of a client waits for at least one fsync; a spinning disk takes about this long.
+/// A longer median fsync causes a warning. Every write waits for at least one fsync, and a spinning disk
+/// takes about this long.
 const FSYNC_SLOW: Duration = Duration::from_millis(10);
 
 /// The measurement ends after this many writes, or after [`MEASURE_TIME`] and three writes.
 const MEASURE_WRITES: usize = 31;
 const MEASURE_TIME: Duration = Duration::from_millis(300);
 
-/// Space that should be free beside that for two snapshots: four log files of the largest default size.
+/// The space that should be free in addition to that for two snapshots: four log files of the largest default
+/// size.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 
 /// `f_type` of statfs(2) for tmpfs and ramfs.
@@ -35,38 +37,35 @@ pub(super) fn directories(cfg: &Config) -> Vec<(&'static str, &Path)> {
     all
 }
 
-/// `dir`, or the directory in which it would be created.
-fn nearest(dir: &Path) -> &Path {
+/// `dir` if it exists, or else its nearest existing ancestor.
+fn existing_part(dir: &Path) -> &Path {
     dir.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("."))
 }
 
-/// Whether this user may write the directories, and read what is in them. A trial write shows that, unless
-/// the directories `are_occupied` by Apache.
-pub(super) fn access(cfg: &Config, are_occupied: bool) -> Vec<Diagnosis> {
+/// Checks that this user can write the directories and read their files. It makes a test write, unless Apache
+/// is running on them (`are_occupied`).
+pub(super) fn permissions(cfg: &Config, are_occupied: bool) -> Vec<Diagnosis> {
     let examine = |(key, dir): (&str, &Path)| {
         let (shown, word) = (dir.display(), shell_word(&dir.display().to_string()));
         let user = rustix::process::geteuid().as_raw();
         if cfg.storage.create_data_dir
             && fs::metadata(dir).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         {
-            return match may(nearest(dir), Access::WRITE_OK | Access::EXEC_OK) {
-                Ok(()) => Diagnosis::ok("directories", format!("{key} {shown} will be created")),
-                Err(error) => Diagnosis::error(
-                    "directories",
-                    format!(
-                        "{key} {shown} does not exist, and cannot be created: {}",
-                        io::Error::from(error)
-                    ),
-                    format!(
-                        "If the server runs as this user, run as root: mkdir -p {word} && chown {user} {word}"
-                    ),
-                ),
+            let Err(error) = access(existing_part(dir), Access::WRITE_OK | Access::EXEC_OK) else {
+                return Diagnosis::ok("directories", format!("{key} {shown} will be created"));
             };
+            return Diagnosis::error(
+                "directories",
+                format!("{key} {shown} does not exist, and cannot be created: {}", io::Error::from(error)),
+                format!(
+                    "If the server runs as this user, run as root: mkdir -p {word} && chown {user} {word}"
+                ),
+            );
         }
         let files =
             fs::read_dir(dir.join("version-2")).into_iter().flatten().flatten().map(|file| file.path());
         let mut unreadable =
-            files.filter(|file| may(file, Access::READ_OK) == Err(rustix::io::Errno::ACCESS));
+            files.filter(|file| access(file, Access::READ_OK) == Err(rustix::io::Errno::ACCESS));
         let writable = match are_occupied {
             true => prerequisites::data_dir_is_writable(key, dir),
             false => prerequisites::data_dir_works(key, dir, false).map(drop),
@@ -84,10 +83,10 @@ pub(super) fn access(cfg: &Config, are_occupied: bool) -> Vec<Diagnosis> {
     directories(cfg).into_iter().map(examine).collect()
 }
 
-/// Whether `zkfast start` may write its own files. It is a warning, because a server in the foreground needs
+/// A warning if `zkfast start` could not write its log file or its PID file. A server in the foreground needs
 /// neither.
 pub(super) fn daemon_files(daemon: &super::DaemonFacts) -> Option<Diagnosis> {
-    let is_denied = |path: &Path| may(nearest(path), Access::WRITE_OK).is_err();
+    let is_denied = |path: &Path| access(existing_part(path), Access::WRITE_OK).is_err();
     // A start replaces a PID file that it cannot write to.
     let (file, variable) = if is_denied(&daemon.output) {
         (&daemon.output, "ZOO_LOG_DIR")
@@ -116,7 +115,9 @@ pub(super) fn examine(cfg: &Config, measures: bool) -> Vec<Diagnosis> {
     for (key, dir) in directories(cfg) {
         let snapshots = if key == "dataDir" { 2 * snapshot_bytes(cfg) } else { 0 };
         findings.extend(free_space(key, dir, FREE_BYTES_MIN + snapshots));
-        if rustix::fs::statfs(nearest(dir)).is_ok_and(|found| IN_MEMORY.contains(&(found.f_type as u32))) {
+        if rustix::fs::statfs(existing_part(dir))
+            .is_ok_and(|found| IN_MEMORY.contains(&(found.f_type as u32)))
+        {
             findings.push(Diagnosis::warning(
                 "durability",
                 format!("{key} {} is in memory (tmpfs), so a reboot loses the data", dir.display()),
@@ -128,13 +129,13 @@ pub(super) fn examine(cfg: &Config, measures: bool) -> Vec<Diagnosis> {
         let what = "forceSync=no: writes are acknowledged before they are on the disk, so a power failure loses some";
         findings.push(Diagnosis::warning("durability", what, "Remove forceSync=no."));
     } else if measures {
-        findings.extend(fsync(&cfg.data_log_dir));
+        findings.extend(measure_fsync(&cfg.data_log_dir));
     }
     findings
 }
 
 fn free_space(key: &str, dir: &Path, wanted: u64) -> Option<Diagnosis> {
-    let disk = rustix::fs::statvfs(nearest(dir)).ok().filter(|disk| disk.f_blocks > 0)?;
+    let disk = rustix::fs::statvfs(existing_part(dir)).ok().filter(|disk| disk.f_blocks > 0)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
     let what = format!("{} free for {key} {}", HumanBytes(free), dir.display());
     if free >= wanted {
@@ -153,16 +154,17 @@ fn free_space(key: &str, dir: &Path, wanted: u64) -> Option<Diagnosis> {
     ))
 }
 
-/// Whether a start should measure a disk on which one write took this long. Beyond a second the start would be held up too long, and
-/// the server reports such flushes by itself (`fsync.warningthresholdms`).
+/// Whether a start should measure a disk on which one write took this long. Above 1 s, that would delay the
+/// start too much, and the server reports such flushes itself (`fsync.warningthresholdms`).
 pub(super) fn is_worth_measuring(first_sync: Duration) -> bool {
     (FSYNC_SLOW..Duration::from_secs(1)).contains(&first_sync)
 }
 
-/// `None` if no file can be created in the directory, which [`access`] reports.
-fn fsync(log_dir: &Path) -> Option<Diagnosis> {
+/// Measures the latency of fsync. `None` if no file can be created in the directory, which [`permissions`]
+/// reports.
+fn measure_fsync(log_dir: &Path) -> Option<Diagnosis> {
     let inner = log_dir.join("version-2");
-    let path = prerequisites::test_file(nearest(&inner));
+    let path = prerequisites::test_file(existing_part(&inner));
     let mut file = File::create(&path).ok()?;
     // Nothing stays behind if this process is killed.
     let _ = fs::remove_file(&path);

@@ -1,8 +1,9 @@
-//! Reads a configuration as the server would, and examines the host for it. `zkfast check` prints the
-//! findings. The server logs the same warnings when it starts ([`warn_at_start`]).
+//! Reads a configuration as the server would, and checks that the host is fit for it. Each result is a
+//! **finding** ([`Diagnosis`]), which `zkfast check` prints. The server logs the same warnings when it starts
+//! ([`warn_at_start`]). The modules `switch*` compare a running Apache with the zkfast that would replace it.
 //!
-//! It leaves nothing behind, and may run beside the server. In the directories of a running Apache, it writes
-//! nothing at all.
+//! The check leaves no file behind, and may run beside the server. It writes nothing at all in the
+//! directories of a running Apache.
 
 mod apache_process;
 mod certificates;
@@ -66,64 +67,63 @@ type FindServer<'a> = &'a dyn Fn(&Path, &Environment) -> DaemonFacts;
 
 /// The effective settings of `config`, and all findings. Takes over the process's logger.
 pub fn examine(
-    server: &Arguments,
+    arguments: &Arguments,
     config: &Path,
     is_production: bool,
     find_server: FindServer<'_>,
 ) -> (Vec<EffectiveValue>, Vec<Diagnosis>) {
     if let Some(service) = SystemdService::of(config) {
-        return match service.launch(config, server) {
-            Ok((environment, server)) => {
-                examine_in(&environment, &server, config, Some(&service), is_production, find_server)
+        return match service.launch(config, arguments) {
+            Ok((environment, arguments)) => {
+                examine_in(&environment, &arguments, config, Some(&service), is_production, find_server)
             }
             Err(finding) => (Vec::new(), vec![finding]),
         };
     }
     let mut environment = scripts::environment(config);
     let Some(translation) = container::translate(&environment) else {
-        return examine_in(&environment, server, config, None, is_production, find_server);
+        return examine_in(&environment, arguments, config, None, is_production, find_server);
     };
     // `docker exec` and `kubectl exec` bypass the entry point, which passes these flags to the server.
     environment.set("ZKFAST_DEFAULT_FLAGS", translation.default_flags().into());
     let (mut values, mut findings) =
-        examine_in(&environment, server, config, None, is_production, find_server);
+        examine_in(&environment, arguments, config, None, is_production, find_server);
     if translation.file.canonicalize().ok() == config.canonicalize().ok() {
         translation.name_origins(&mut values);
     }
     let container::Remarks { notices, warnings, refusals } = translation.remarks;
     findings.extend(notices.iter().map(|text| Diagnosis::ok("container", text)));
-    // The container's command may have set variables that this process lacks, so a refusal is no certain
-    // error.
+    // The container's command may have set variables that this process lacks, so a refusal is only a warning.
     findings.extend(warnings.iter().chain(&refusals).map(|text| Diagnosis::warning("container", text, "")));
     (values, findings)
 }
 
 fn examine_in(
     environment: &Environment,
-    server: &Arguments,
+    arguments: &Arguments,
     config: &Path,
     service: Option<&SystemdService>,
     is_production: bool,
     find_server: FindServer<'_>,
 ) -> (Vec<EffectiveValue>, Vec<Diagnosis>) {
     let flags = JavaFlags::of(environment);
-    let read = match Config::read(config, &flags, server.data_dir.as_deref()) {
+    let read = match Config::read(config, &flags, arguments.data_dir.as_deref()) {
         Ok(read) => read,
         Err(error) => {
             // The file may be incomplete without a flag that only Apache has, such as its key store.
             let apache = RunningApache::find(config, None, None);
             let mut findings = vec![Diagnosis::refusal("zoo.cfg", error)];
-            findings.extend(apache.iter().flat_map(|apache| apache.compare(config, &flags, server, None)));
+            findings.extend(apache.iter().flat_map(|apache| apache.compare(config, &flags, arguments, None)));
             return (Vec::new(), findings);
         }
     };
-    // Without `myid` most can still be examined.
+    // Most checks work without a valid `myid`.
     let (options, cfg, has_role) = match read.clone().with_role() {
-        Ok(cfg) => (ServeOptions::of(server, cfg.clone()), cfg, true),
+        Ok(cfg) => (ServeOptions::of(arguments, cfg.clone()), cfg, true),
         Err(error) => (Err(error.into()), read, false),
     };
     let values = effective::values(&cfg);
-    // As for the server, this may start the program again with another environment.
+    // As in the server, this may re-execute the program with another environment.
     if let Err(error) = kerberos::prepare_environment(&cfg) {
         return (Vec::new(), vec![Diagnosis::refusal("logins", error)]);
     }
@@ -131,28 +131,30 @@ fn examine_in(
     let warnings = flags.warnings().iter().chain(&cfg.warnings);
     let mut findings: Vec<_> = warnings.map(|warning| Diagnosis::warning("zoo.cfg", warning, "")).collect();
     findings.extend(ignored_flags(&flags).iter().map(|what| Diagnosis::warning("environment", what, "")));
-    findings.extend(hosts.identity(&cfg));
-    findings.extend(hosts.names(&cfg));
+    findings.extend(hosts.check_myid(&cfg));
+    findings.extend(hosts.check_names(&cfg));
     let daemon = find_server(&cfg.data_dir, environment);
     let running = daemon.running;
     let apache = RunningApache::find(config, options.as_ref().ok(), running);
     findings
         .extend(service.iter().flat_map(|service| service.examine(config, &cfg, &values, apache.is_some())));
     if let Some(apache) = &apache {
-        findings.extend(apache.compare(config, &flags, server, options.as_ref().ok()));
+        findings.extend(apache.compare(config, &flags, arguments, options.as_ref().ok()));
         findings.extend(apache.log_move(config, service.is_none().then_some(&daemon.output)));
         findings.extend(service::unsuitable_directories(&cfg, service.is_some()));
     } else if running.is_none() {
         findings.extend(switch_data::absent_apache(&cfg));
     }
-    // The flags of a process that was compared are known, whichever variables they came from.
+    // Apache's process has already been compared with all its flags, whichever variables they came from.
     if apache.as_ref().and_then(RunningApache::process).is_none() {
         findings.extend(running::unread_variables(&flags));
     }
     match options {
         Ok(options) => {
             findings.extend(
-                apache.as_ref().map_or_else(|| hosts.ports(&options, running), |apache| vec![apache.ports()]),
+                apache
+                    .as_ref()
+                    .map_or_else(|| hosts.check_ports(&options, running), |apache| vec![apache.ports()]),
             );
             findings.extend(
                 options.notice.iter().map(|notice| Diagnosis::warning("CPU", notice, "Lower --cores.")),
@@ -167,13 +169,13 @@ fn examine_in(
         }
     }
     let (certificates, security) = certificates::examine(&cfg);
-    findings.extend(hosts.peers(&cfg, &security));
+    findings.extend(hosts.check_peers(&cfg, &security));
     let occupant = Occupant::find(&Vec::from_iter(data::dirs(&cfg).distinct()));
-    let holds_client_port = apache.as_ref().is_some_and(RunningApache::holds_client_port);
+    let holds_client_port = apache.as_ref().is_some_and(|apache| apache.holds_client_port);
     findings.extend(occupant.iter().map(|occupant| data::occupied(occupant, holds_client_port)));
     findings.extend(data::held_elsewhere(&cfg));
     findings.extend(debian_package::examine(&cfg));
-    let access = disk::access(&cfg, occupant.is_some());
+    let access = disk::permissions(&cfg, occupant.is_some());
     if access.iter().all(|finding| finding.severity < Severity::Error) {
         findings.extend(disk::daemon_files(&daemon));
     }
@@ -183,14 +185,14 @@ fn examine_in(
     findings.extend(data::read_only_files(&cfg));
     findings.extend(match &apache {
         Some(apache) => switch_data::examine(&cfg, apache),
-        None => data::start(&cfg, data::read(&cfg, &mut |_| {}), running.is_some()),
+        None => data::start_findings(&cfg, data::forecast_start(&cfg, &mut |_| {}), running.is_some()),
     });
     findings.extend(data::diverged_member(&cfg));
     findings.extend(certificates);
-    let mut values = with_options(values, server);
-    let is_automatic =
+    let mut values = with_options(values, arguments);
+    let purges_by_default =
         zkfast_storage::origin::purges_by_default(&cfg.purging, &data::dirs(&cfg)).unwrap_or(false);
-    if !is_automatic
+    if !purges_by_default
         && !cfg.purging.is_set
         && let Some(purging) = values.iter_mut().find(|value| value.key == "autopurge.purgeInterval")
     {
@@ -198,55 +200,50 @@ fn examine_in(
         purging.source += "; nothing is purged, because zkfast did not create this directory";
     }
     if is_production {
-        findings.extend(production::examine(&cfg, &security, is_automatic || cfg.purging.interval.is_some()));
+        let is_purged = purges_by_default || cfg.purging.interval.is_some();
+        findings.extend(production::examine(&cfg, &security, is_purged));
     }
     running::confirm(&mut findings, &cfg.data_dir);
     (values, findings)
 }
 
-/// The command line wins over the file.
-fn with_options(mut values: Vec<EffectiveValue>, server: &Arguments) -> Vec<EffectiveValue> {
+/// Replaces the values that options of the command line override.
+fn with_options(mut values: Vec<EffectiveValue>, arguments: &Arguments) -> Vec<EffectiveValue> {
     let options = [
-        ("dataDir", "--data-dir", server.data_dir.as_ref().map(|dir| dir.display().to_string())),
-        ("clientPort", "--client-port", server.client_port.map(|port| port.to_string())),
-        ("clientPortAddress", "--client-address", server.client_address.map(|address| address.to_string())),
+        ("dataDir", "--data-dir", arguments.data_dir.as_ref().map(|dir| dir.display().to_string())),
+        ("clientPort", "--client-port", arguments.client_port.map(|port| port.to_string())),
+        ("clientPortAddress", "--client-address", arguments.client_address.map(|ip| ip.to_string())),
     ];
     for (key, option, value) in options {
         let Some(value) = value else { continue };
         values.retain(|other| other.key != key);
-        values.push(EffectiveValue {
-            key: key.to_owned(),
-            value,
-            source: option.to_owned(),
-            is_minor: false,
-        });
+        values.push(EffectiveValue { key: key.into(), value, source: option.into(), is_minor: false });
     }
     values.sort_by(|one, other| one.key.cmp(&other.key));
     values
 }
 
-/// Logs what `check` would find and the start does not report by itself. `first_sync` is how long the start's test write to the
-/// log's directory took: only a disk that was slow then is measured.
+/// Logs the warnings of `check` that the start does not report otherwise. `first_sync` is the duration of the
+/// start's test write to the log's directory. The disk is measured only if that write was slow.
 pub fn warn_at_start(options: &ServeOptions, first_sync: Duration) {
     let cfg = &options.cfg;
     let hosts = Hosts::resolve(cfg, RESOLVER_TIMEOUT_AT_START);
     let disk = disk::examine(cfg, disk::is_worth_measuring(first_sync));
-    log_warnings(hosts.identity(cfg).into_iter().chain(hosts.loopback(cfg)).chain(disk));
+    log_warnings(hosts.check_myid(cfg).into_iter().chain(hosts.check_loopback(cfg)).chain(disk));
     log_warnings(hosts.unreachable_client_port(options));
     log_warnings(resources::examine(cfg, options.cores, options.pinning));
     log_warnings(data::copy_of_member(cfg));
     log_warnings(debian_package::examine(cfg));
 }
 
-/// The same for the certificate that this server shows to the others, once it is loaded.
+/// Logs a warning if the other members would reject this server's certificate.
 pub fn warn_of_certificate(cfg: &Config, security: &zkfast_tls::quorum::security::LinkSecurity) {
-    log_warnings(certificates::as_peers_see_it(cfg, security));
+    log_warnings(certificates::rejected_by_peers(cfg, security));
 }
 
 fn log_warnings(findings: impl IntoIterator<Item = Diagnosis>) {
-    for Diagnosis { what, fix, .. } in
-        findings.into_iter().filter(|finding| finding.severity >= Severity::Warning)
-    {
+    let warnings = findings.into_iter().filter(|finding| finding.severity >= Severity::Warning);
+    for Diagnosis { what, fix, .. } in warnings {
         log::warn!("{what}. {fix}");
     }
 }

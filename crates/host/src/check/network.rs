@@ -18,7 +18,10 @@ use crate::{
     text::shell_word,
 };
 use zkfast_config::{
-    Config, ConfigError, Member, PeerAddress, StartError, ensemble::HostPort, my_id, zoo_cfg::literal,
+    Config, ConfigError, Member, PeerAddress, StartError,
+    ensemble::HostPort,
+    my_id,
+    zoo_cfg::{EXTENDED_TYPES_IDS, literal},
 };
 use zkfast_tls::quorum::security::LinkSecurity;
 
@@ -28,7 +31,8 @@ pub const PEER_DOWN: &str = "peer down";
 /// How long a peer has to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The addresses of the hosts in the `server` lines. A name that does not resolve has none; one whose look-up took too long is absent.
+/// The addresses of the hosts in the `server` lines. A name that does not resolve has an empty list. A name
+/// whose lookup timed out has no entry.
 pub(super) struct Hosts(BTreeMap<String, Vec<SocketAddr>>);
 
 impl Hosts {
@@ -37,7 +41,7 @@ impl Hosts {
         let deadline = Instant::now() + timeout;
         let (sender, receiver) = mpsc::channel();
         let mut found = BTreeMap::new();
-        for host in members(cfg).flat_map(|member| &member.addresses).map(|address| address.host.clone()) {
+        for host in peer_addresses(cfg).map(|(_, address)| address.host.clone()) {
             if let Some(address) = literal(&host) {
                 found.insert(host, vec![SocketAddr::new(address, 0)]);
                 continue;
@@ -56,21 +60,17 @@ impl Hosts {
         Self(found)
     }
 
-    fn of(&self, address: &PeerAddress) -> &[SocketAddr] {
+    fn resolved(&self, address: &PeerAddress) -> &[SocketAddr] {
         self.0.get(&address.host).map_or(&[], Vec::as_slice)
     }
 
-    fn is_here(&self, member: &Member) -> bool {
-        member
-            .addresses
-            .iter()
-            .flat_map(|address| self.of(address))
-            .any(|address| UdpSocket::bind(address).is_ok())
+    fn is_local(&self, member: &Member) -> bool {
+        member.addresses.iter().flat_map(|address| self.resolved(address)).any(is_own_address)
     }
 
     /// The one line that names this host, if there is exactly one.
     fn only_line_here<'a>(&self, cfg: &'a Config) -> Option<&'a Member> {
-        let mut here = members(cfg).filter(|member| self.is_here(member));
+        let mut here = members(cfg).filter(|member| self.is_local(member));
         here.next().filter(|_| here.next().is_none())
     }
 
@@ -89,7 +89,7 @@ impl Hosts {
     /// If `myid` is the cause of the refusal, adds the id that this host should have.
     pub(super) fn with_own_id(&self, cfg: &Config, refusal: Diagnosis) -> Diagnosis {
         let is_wrong = match my_id::read(&cfg.data_dir) {
-            Ok(Some(id)) if cfg.tree.extended_types && !(0..=0xfe).contains(&id.0) => true,
+            Ok(Some(id)) if cfg.tree.extended_types && !EXTENDED_TYPES_IDS.contains(&id.0) => true,
             Ok(Some(id)) if cfg.ensemble.member(id).is_some() => return refusal,
             _ if !cfg.is_distributed() => return refusal,
             // A file that cannot be read may hold the right id.
@@ -101,13 +101,13 @@ impl Hosts {
     }
 
     /// Whether the line that `myid` selects names this host.
-    pub(super) fn identity(&self, cfg: &Config) -> Option<Diagnosis> {
+    pub(super) fn check_myid(&self, cfg: &Config) -> Option<Diagnosis> {
         let own = own_line(cfg)?;
         let (id, host) = (own.id, &own.addresses[0].host);
-        if self.is_here(own) {
+        if self.is_local(own) {
             return Some(Diagnosis::ok("myid", format!("{id}: {host} is this host")));
         }
-        let address = self.of(&own.addresses[0]).first()?.ip();
+        let address = self.resolved(&own.addresses[0]).first()?.ip();
         let host = if literal(host).is_some() { host.clone() } else { format!("{host} ({address})") };
         let what = format!("myid says {id}, but server.{id} is {host}, which is no address of this host");
         Some(match (self.myid_fix(cfg), cfg.member.listens_on_all) {
@@ -129,41 +129,30 @@ impl Hosts {
         })
     }
 
-    /// Names that do not resolve, or resolve to loopback.
-    pub(super) fn names(&self, cfg: &Config) -> Vec<Diagnosis> {
-        let mut findings = self.loopback(cfg);
-        for member in members(cfg) {
-            for PeerAddress { host, .. } in
-                member.addresses.iter().filter(|address| self.of(address).is_empty())
-            {
-                let what = format!("{host} of server.{} does not resolve", member.id);
-                let fix = format!("Correct the name, or add {host} to DNS or to /etc/hosts.");
-                findings.push(match cfg.server_id == Some(member.id) && !cfg.member.listens_on_all {
-                    true => Diagnosis::error(
-                        "host names",
-                        format!("{what}, so this server cannot open its ports"),
-                        fix,
-                    ),
-                    false => Diagnosis::warning("host names", what, fix),
-                });
-            }
+    /// The findings for names that do not resolve, or that resolve to a loopback address.
+    pub(super) fn check_names(&self, cfg: &Config) -> Vec<Diagnosis> {
+        let mut findings = self.check_loopback(cfg);
+        for (member, address) in peer_addresses(cfg).filter(|(_, address)| self.resolved(address).is_empty())
+        {
+            let what = format!("{} of server.{} does not resolve", address.host, member.id);
+            let fix = format!("Correct the name, or add {} to DNS or to /etc/hosts.", address.host);
+            findings.push(match cfg.server_id == Some(member.id) && !cfg.member.listens_on_all {
+                true => Diagnosis::error("host names", what + ", so this server cannot open its ports", fix),
+                false => Diagnosis::warning("host names", what, fix),
+            });
         }
         findings
     }
 
-    /// Hosts that are loopback addresses, in an ensemble that has members elsewhere.
-    pub(super) fn loopback(&self, cfg: &Config) -> Vec<Diagnosis> {
-        let all = || {
-            members(cfg).flat_map(|member| member.addresses.iter().map(move |address| (member.id, address)))
-        };
-        let is_elsewhere =
-            |address: &SocketAddr| !address.ip().is_loopback() && UdpSocket::bind(address).is_err();
-        if !all().any(|(_, address)| self.of(address).iter().any(is_elsewhere)) {
+    /// The findings for loopback hosts in an ensemble that has members on other hosts.
+    pub(super) fn check_loopback(&self, cfg: &Config) -> Vec<Diagnosis> {
+        let is_elsewhere = |address: &SocketAddr| !address.ip().is_loopback() && !is_own_address(address);
+        if !peer_addresses(cfg).any(|(_, address)| self.resolved(address).iter().any(is_elsewhere)) {
             return Vec::new();
         }
-        let finding = |(id, address): (_, &PeerAddress)| {
+        let finding = |(&Member { id, .. }, address): (&Member, &PeerAddress)| {
             // The server binds the first address that it can.
-            let ip = self.of(address).first().map(SocketAddr::ip).filter(IpAddr::is_loopback)?;
+            let ip = self.resolved(address).first().map(SocketAddr::ip).filter(IpAddr::is_loopback)?;
             let host = &address.host;
             let (what, fix) = match literal(host).is_some() || host == "localhost" {
                 true => (
@@ -178,7 +167,7 @@ impl Hosts {
             if cfg.server_id != Some(id) {
                 return Some(Diagnosis::warning(
                     "host names",
-                    format!("{what}, which leads to this host"),
+                    what + ", which leads to this host",
                     fix + ".",
                 ));
             }
@@ -187,24 +176,24 @@ impl Hosts {
                 Diagnosis::error("host names", what, fix + ", or add quorumListenOnAllIPs=true.")
             })
         };
-        all().filter_map(finding).collect()
+        peer_addresses(cfg).filter_map(finding).collect()
     }
 
     /// Whether all voters resolve, no two to the same address, and at most one to this host.
     pub(super) fn are_voters_apart(&self, cfg: &Config) -> bool {
         let mut owners = BTreeMap::new();
-        cfg.ensemble.voters().filter(|voter| self.is_here(voter)).count() <= 1
+        cfg.ensemble.voters().filter(|voter| self.is_local(voter)).count() <= 1
             && cfg.ensemble.voters().all(|voter| {
-                let mut found = voter.addresses.iter().flat_map(|address| self.of(address)).peekable();
+                let mut found = voter.addresses.iter().flat_map(|address| self.resolved(address)).peekable();
                 found.peek().is_some()
                     && found.all(|address| *owners.entry(address).or_insert(voter.id) == voter.id)
             })
     }
 
-    /// A voter's client ports that are all on loopback, in an ensemble that has members elsewhere. An
-    /// observer often serves only its own host, as in a trial.
+    /// A warning if a voter's client ports are all on loopback, although the ensemble has members on other
+    /// hosts. An observer often serves only its own host on purpose.
     pub(super) fn unreachable_client_port(&self, options: &ServeOptions) -> Option<Diagnosis> {
-        members(&options.cfg).find(|member| !self.is_here(member) && !cluster::is_observer(&options.cfg))?;
+        members(&options.cfg).find(|member| !self.is_local(member) && !cluster::is_observer(&options.cfg))?;
         let ports = options.client_address.iter().chain(&options.secure_address);
         let address = ports.min_by_key(|address| address.ip().is_loopback())?;
         address.ip().is_loopback().then(|| {
@@ -217,7 +206,7 @@ impl Hosts {
     }
 
     /// Whether the server's ports are free. `running` is the PID of the server if it is running, and so holds the ports.
-    pub(super) fn ports(&self, options: &ServeOptions, running: Option<i32>) -> Vec<Diagnosis> {
+    pub(super) fn check_ports(&self, options: &ServeOptions, running: Option<i32>) -> Vec<Diagnosis> {
         if let Some(pid) = running {
             return vec![Diagnosis::ok("ports", format!("not tried: the server runs as process {pid}"))];
         }
@@ -232,7 +221,7 @@ impl Hosts {
             let refused = bind(address).err().map(|error| StartError::listen(address, is_secure, error));
             findings.extend(refused.map(|error| Diagnosis::refusal("ports", error)));
         }
-        let taken = |what: &str, address: SocketAddr, error, setting: &str| {
+        let bind_failure = |what: &str, address: SocketAddr, error, setting: &str| {
             let port = address.port();
             if held.borrow().iter().any(|(own, _)| *own == port) {
                 return (
@@ -248,13 +237,13 @@ impl Hosts {
             )
         };
         for own in own_line(cfg).into_iter().flat_map(|own| &own.addresses) {
-            let here = self.of(own).iter().copied().find(|address| UdpSocket::bind(address).is_ok());
+            let here = self.resolved(own).iter().copied().find(is_own_address);
             let everywhere = cfg.member.listens_on_all.then(|| SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
             let Some(mut address) = everywhere.or(here) else { continue };
             for (what, port) in [("quorum port", own.quorum_port), ("election port", own.election_port)] {
                 address.set_port(port);
                 if let Err(error) = bind(address) {
-                    let (what, fix) = taken(what, address, error, "the server lines of all members");
+                    let (what, fix) = bind_failure(what, address, error, "the server lines of all members");
                     findings.push(Diagnosis::error("ports", what, fix));
                 }
             }
@@ -267,20 +256,14 @@ impl Hosts {
         ];
         for (wanted, name, key) in http {
             let Some(wanted) = wanted else { continue };
-            let (what, fix) =
-                match address::named(&cfg.listen, wanted.host.as_deref().unwrap_or("127.0.0.1"), wanted.port)
-                {
-                    Ok(address) => match bind(address) {
-                        Ok(()) => continue,
-                        Err(error) => taken(&format!("port of the {name}"), address, error, key),
-                    },
-                    Err(reason) => (reason, format!("Correct the address of the {name}.")),
-                };
-            findings.push(Diagnosis::warning(
-                "ports",
-                format!("{what}; the server would run without it"),
-                fix,
-            ));
+            let (what, fix) = match address::of_http(&cfg.listen, wanted) {
+                Ok(address) => match bind(address) {
+                    Ok(()) => continue,
+                    Err(error) => bind_failure(&format!("port of the {name}"), address, error, key),
+                },
+                Err(reason) => (reason, format!("Correct the address of the {name}.")),
+            };
+            findings.push(Diagnosis::warning("ports", what + "; the server would run without it", fix));
         }
         if findings.is_empty() {
             let ports: Vec<_> = held.borrow().iter().map(|(port, _)| port.to_string()).collect();
@@ -290,19 +273,17 @@ impl Hosts {
     }
 
     /// Connects to both ports of every other member, all at once.
-    pub(super) fn peers(&self, cfg: &Config, security: &LinkSecurity) -> Vec<Diagnosis> {
-        let Some(own) = own_line(cfg).filter(|own| self.is_here(own) || cfg.member.listens_on_all) else {
+    pub(super) fn check_peers(&self, cfg: &Config, security: &LinkSecurity) -> Vec<Diagnosis> {
+        let Some(own) = own_line(cfg).filter(|own| self.is_local(own) || cfg.member.listens_on_all) else {
             return Vec::new();
         };
-        let others = members(cfg).filter(|member| member.id != own.id);
-        let addresses =
-            others.flat_map(|member| member.addresses.iter().map(move |address| (member, address)));
-        let resolved = addresses.filter(|(_, address)| !self.of(address).is_empty());
-        in_parallel(resolved, |(member, address)| peer(member, address, security))
+        let others = peer_addresses(cfg).filter(|(member, _)| member.id != own.id);
+        let resolved = others.filter(|(_, address)| !self.resolved(address).is_empty());
+        in_parallel(resolved, |(member, address)| connect_to_peer(member, address, security))
     }
 }
 
-fn peer(member: &Member, address: &PeerAddress, security: &LinkSecurity) -> Diagnosis {
+fn connect_to_peer(member: &Member, address: &PeerAddress, security: &LinkSecurity) -> Diagnosis {
     let (id, host) = (member.id, &address.host);
     let mut is_listening = true;
     for (name, port) in [("election", address.election_port), ("quorum", address.quorum_port)] {
@@ -345,6 +326,16 @@ fn members(cfg: &Config) -> impl Iterator<Item = &Member> {
     cfg.ensemble.members.iter().filter(|_| cfg.is_distributed())
 }
 
+/// Each address in the `server` lines, with its member.
+fn peer_addresses(cfg: &Config) -> impl Iterator<Item = (&Member, &PeerAddress)> {
+    members(cfg).flat_map(|member| member.addresses.iter().map(move |address| (member, address)))
+}
+
+/// Only an address of this host can be bound.
+fn is_own_address(address: &SocketAddr) -> bool {
+    UdpSocket::bind(address).is_ok()
+}
+
 fn own_line(cfg: &Config) -> Option<&Member> {
     members(cfg).find(|member| Some(member.id) == cfg.server_id)
 }
@@ -355,7 +346,8 @@ mod tests {
     use crate::launch::arguments::Arguments;
     use zkfast_config::JavaFlags;
 
-    /// Danger: the operator is told to open the trial observer's port, which has all data and no TLS.
+    /// Danger: the operator is advised to open the port of an observer that only tests zkfast, and that has
+    /// all data and no TLS.
     #[test]
     fn loopback_client_port_is_reported_only_for_a_voter() {
         for (role, is_reported) in [("participant", true), ("observer", false)] {

@@ -1,4 +1,5 @@
-//! `check --production`: the items of the checklist in docs/deploy.md that are no fault on a developer's machine.
+//! `zkfast check --production`: the items of the checklist in docs/deploy.md. They are optional, because a
+//! developer's machine need not meet them.
 
 use super::{RESOLVER_TIMEOUT, diagnosis::Diagnosis, network::Hosts};
 use crate::{installation::known_members, launch::address};
@@ -7,6 +8,7 @@ use zkfast_tls::quorum::security::LinkSecurity;
 
 pub(super) const TOPIC: &str = "production";
 
+/// A finding for each item. `is_purged` is whether old snapshots and logs are deleted.
 pub(super) fn examine(cfg: &Config, security: &LinkSecurity, is_purged: bool) -> Vec<Diagnosis> {
     let ensemble = known_members::stored_if_newer(cfg).unwrap_or_else(|| cfg.ensemble.clone());
     let cfg = &Config { ensemble, ..cfg.clone() };

@@ -14,13 +14,12 @@ use zkfast_storage::{
     DataDirs, compression::Compression, data_dirs::NamedFile, recovery::SNAPSHOTS_TRIED_MAX, snapshot_scan,
 };
 
-/// A limit on open files below this is warned of: it is a shell's default, not a choice.
+/// A lower limit on open files causes a warning, because it is probably a shell's default.
 const FILES_MIN: u64 = 4096;
 
-/// A memory limit below this is warned of, unless `memoryLimit` chose it: buffers take most of it.
+/// A lower memory limit causes a warning, unless `memoryLimit` sets it. Buffers would take most of it.
 const MEMORY_BYTES_MIN: u64 = 128 << 20;
 
-/// For a server with this many cores.
 pub(super) fn examine(cfg: &Config, cores: usize, pinning: Pinning) -> Vec<Diagnosis> {
     let mut findings = vec![open_files(cfg, cores), cpu(cores)];
     findings.extend(isolated_cpus(cores, pinning));
@@ -28,11 +27,12 @@ pub(super) fn examine(cfg: &Config, cores: usize, pinning: Pinning) -> Vec<Diagn
     findings
 }
 
-/// The memory that the tree of the newest readable snapshot takes; 0 without one, or if it is far below the limit. Only a scan can
-/// tell, which would lengthen every start.
+/// The memory that the tree of the newest readable snapshot needs. That takes a scan, which would delay every
+/// start. So the result is 0 if the snapshots are far below the limit, or if there are none.
 fn tree_bytes(cfg: &Config) -> u64 {
     let snapshots = DataDirs::new(&cfg.data_dir, None).snapshots().unwrap_or_default();
-    // Znodes take at most 4 times their bytes in a plain snapshot.
+    // Znodes take at most 4 times their bytes in a plain snapshot, so such a file fills at most half of the
+    // tree's share.
     let may_matter = |file: &NamedFile| {
         Compression::of(&file.path) != Compression::Plain
             || file.path.metadata().is_ok_and(|file| file.len() > cfg.memory_limit.budget().tree_bytes() / 8)
@@ -40,20 +40,18 @@ fn tree_bytes(cfg: &Config) -> u64 {
     if cfg.memory_limit.bytes().is_none() || !snapshots.iter().any(may_matter) {
         return 0;
     }
-    snapshots
-        .iter()
-        .rev()
-        .take(SNAPSHOTS_TRIED_MAX)
-        .find_map(|file| snapshot_scan::tree_bytes(&file.path))
-        .unwrap_or(0)
+    let mut newest = snapshots.iter().rev().take(SNAPSHOTS_TRIED_MAX);
+    newest.find_map(|file| snapshot_scan::tree_bytes(&file.path)).unwrap_or(0)
 }
 
 fn open_files(cfg: &Config, cores: usize) -> Diagnosis {
     // The server raises the soft limit to the hard one.
     let files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-    let own = limits::FILES_RESERVED + limits::FILES_PER_CORE * cores as u64;
-    let wanted = if cfg.limits.connections > 0 { u64::from(cfg.limits.connections) + own } else { FILES_MIN };
-    let what = format!("{files} open files are allowed, enough for {} clients", files.saturating_sub(own));
+    let reserved = limits::FILES_RESERVED + limits::FILES_PER_CORE * cores as u64;
+    let wanted =
+        if cfg.limits.connections > 0 { u64::from(cfg.limits.connections) + reserved } else { FILES_MIN };
+    let what =
+        format!("{files} open files are allowed, enough for {} clients", files.saturating_sub(reserved));
     let enough = wanted.max(65_536);
     let fix = format!(
         "Raise the hard limit: LimitNOFILE={enough} in the service, or nofile {enough} in /etc/security/limits.conf."

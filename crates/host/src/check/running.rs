@@ -1,5 +1,5 @@
-//! The findings of the running server. Its environment, its limits and the files that it started with may differ from those that
-//! `check` sees, so it runs these checks itself, and sends the results over a local socket.
+//! Lets `zkfast check` get findings from the running server, over a local socket. The server's environment,
+//! limits and original files may differ from those that `check` sees, so the server runs these checks itself.
 
 use super::{
     diagnosis::{Diagnosis, Severity},
@@ -18,7 +18,7 @@ use zkfast_tls::quorum::security::LinkSecurity;
 /// The name of the socket.
 pub const SERVICE: &str = "check";
 
-/// Begins a finding that only the running server has, and that a restart may therefore correct.
+/// The start of a finding that only the running server has. A restart may correct it.
 pub const PREFIX: &str = "in the running server, ";
 
 /// The topics that depend on the process.
@@ -35,7 +35,8 @@ struct ReceivedDiagnosis {
     fix: String,
 }
 
-/// The server's reply. The first three arguments are from its start, and the others from its last reload.
+/// Runs in the server, and returns its findings. `options`, `flags` and `security` are from its start.
+/// `memory_limit` and `is_purged` are from its last reload.
 pub fn reply(
     options: &ServeOptions,
     flags: &JavaFlags,
@@ -57,14 +58,17 @@ pub(super) fn unread_variables(flags: &JavaFlags) -> Vec<Diagnosis> {
     switch::unread_variables(flags).into_iter().map(finding).collect()
 }
 
-/// Leaves a finding on these topics "ok" only if the running server confirms it. Without a server, the resource limits are those
-/// that a start from here would have.
+/// Runs in `check`, and replaces its "ok" findings on the [`TOPICS`] by those of the running server. Without
+/// a server, the items of the production checklist become "unknown". The other findings stay, because a start
+/// from this shell would have the same limits.
 pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path) {
-    let is_claim = |finding: &Diagnosis| finding.severity == Severity::Ok && TOPICS.contains(&finding.topic);
+    let is_unconfirmed =
+        |finding: &Diagnosis| finding.severity == Severity::Ok && TOPICS.contains(&finding.topic);
     let wants_checklist = findings.iter().any(|finding| finding.topic == production::TOPIC);
     let Ok(ServiceReply::Done(reply)) = reload::ask::<Vec<ReceivedDiagnosis>>(data_dir, SERVICE) else {
-        for finding in
-            findings.iter_mut().filter(|finding| is_claim(finding) && finding.topic == production::TOPIC)
+        for finding in findings
+            .iter_mut()
+            .filter(|finding| is_unconfirmed(finding) && finding.topic == production::TOPIC)
         {
             finding.severity = Severity::Unknown;
             finding.what += " (as configured; no running server confirms it)";
@@ -72,10 +76,10 @@ pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path) {
         }
         return;
     };
-    findings.retain(|finding| !is_claim(finding));
+    findings.retain(|finding| !is_unconfirmed(finding));
     for ReceivedDiagnosis { severity, topic, what, fix } in reply {
         let Some(topic) = TOPICS.into_iter().find(|known| *known == topic) else { continue };
-        // The files have the same problem, or will have one after a restart.
+        // `check` may have found the same problem in the files.
         let is_reported = findings.iter().any(|own| own.what.ends_with(&what));
         if !is_reported && (wants_checklist || topic != production::TOPIC) {
             findings.push(match severity.as_str() {

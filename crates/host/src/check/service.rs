@@ -35,12 +35,12 @@ impl SystemdService {
         unit.list("ExecStart").iter().any(is_config).then_some(Self(unit))
     }
 
-    /// The environment and the options that the service starts with, whatever those of this shell are. The
-    /// options of `check` itself are `own`, and take precedence.
+    /// The environment and the options with which the service starts, regardless of this shell's. The options
+    /// of `check` itself take precedence.
     pub(super) fn launch(
         &self,
         config: &Path,
-        own: &Arguments,
+        check_options: &Arguments,
     ) -> Result<(Environment, Arguments), Diagnosis> {
         let variables = self.0.variables().map_err(|file| {
             let what = format!("this user cannot read {file}, which has the variables of zkfast.service");
@@ -55,25 +55,25 @@ impl SystemdService {
         let words =
             self.0.list("ExecStart").into_iter().flat_map(expand).filter(|word| word != "start-foreground");
         let parser = Arguments::augment_args(clap::Command::new("zkfast")).args_override_self(true);
-        let matches = parser.try_get_matches_from(words.map(OsString::from).chain(own.options()));
+        let matches = parser.try_get_matches_from(words.map(OsString::from).chain(check_options.options()));
         // A wrapper may have other options, so this is no error.
         let options = matches.and_then(|matches| Arguments::from_arg_matches(&matches)).map_or_else(
-            |_| own.clone(),
-            |options| Arguments { config: own.config.clone(), config_file: None, ..options },
+            |_| check_options.clone(),
+            |options| Arguments { config: check_options.config.clone(), config_file: None, ..options },
         );
         let mut environment = Environment::default();
         variables.iter().for_each(|(name, value)| environment.set(name, value.into()));
         Ok((environment.with_files_beside(config), options))
     }
 
-    /// An error for each directory of `cfg` and each file among its `values` that the service cannot use.
-    /// While Apache runs, the data `is_apache_s`, and changes its owner only later.
+    /// An error for each directory of `cfg`, and each file among its `values`, that the service cannot use.
+    /// While Apache runs, the owner of the data is not checked, because it changes only at the switch.
     pub(super) fn examine(
         &self,
         config: &Path,
         cfg: &Config,
         values: &[EffectiveValue],
-        is_apache_s: bool,
+        is_apache_running: bool,
     ) -> Vec<Diagnosis> {
         let directories = super::disk::directories(cfg);
         let beside = ["java.env", "zookeeper-env.sh"].map(|name| config.with_file_name(name));
@@ -84,8 +84,8 @@ impl SystemdService {
         let files = files.filter(|(_, file)| file.is_file() && is_outside(file));
         let mut findings: Vec<_> =
             directories.iter().flat_map(|(key, dir)| self.examine_directory(key, dir)).collect();
-        if !is_apache_s {
-            findings.extend(directories.iter().filter_map(|(key, dir)| self.foreign_directory(key, dir)));
+        if !is_apache_running {
+            findings.extend(directories.iter().filter_map(|(key, dir)| self.unwritable_directory(key, dir)));
         }
         findings.extend(files.flat_map(|(key, file)| self.examine_file(key, file)));
         if findings.is_empty() {
@@ -104,11 +104,10 @@ impl SystemdService {
         findings
     }
 
-    fn foreign_directory(&self, key: &str, dir: &Path) -> Option<Diagnosis> {
+    fn unwritable_directory(&self, key: &str, dir: &Path) -> Option<Diagnosis> {
         let inner = dir.join("version-2");
-        let dirs = [dir, &inner].into_iter().filter(|dir| dir.is_dir());
-        let (user, dir) =
-            dirs.into_iter().find_map(|dir| Some((self.denied_user("-w", dir)?, resolved(dir))))?;
+        let mut dirs = [dir, &inner].into_iter().filter(|dir| dir.is_dir());
+        let (user, dir) = dirs.find_map(|dir| Some((self.denied_user("-w", dir)?, resolved(dir))))?;
         let fix =
             format!("While no server uses it, run: chown -R {}: {}", shell_word(user), absolute_word(&dir));
         Some(Diagnosis::error(TOPIC, format!("the user {user} cannot write to {key} {}", dir.display()), fix))
@@ -124,35 +123,26 @@ impl SystemdService {
         let problem = if lines.is_empty() { "write to" } else { "see" };
         if !self.may_write(dir) {
             let path = dir.to_string_lossy().replace('%', "%%");
-            let is_one_word = !path.contains(char::is_whitespace);
-            lines.push(if is_one_word {
-                format!("ReadWritePaths={path}")
-            } else {
-                format!("ReadWritePaths=\"{path}\"")
-            });
+            let quote = if path.contains(char::is_whitespace) { "\"" } else { "" };
+            lines.push(format!("ReadWritePaths={quote}{path}{quote}"));
         }
-        let sandbox = drop_in(format!("zkfast.service cannot {problem} {key} {shown}"), &lines);
+        let sandbox = sandbox_error(format!("zkfast.service cannot {problem} {key} {shown}"), &lines);
         let real = resolved(dir);
         let mut parents: Vec<&Path> = real.ancestors().skip(1).filter(|parent| parent.exists()).collect();
         parents.reverse();
-        let closed = parents.into_iter().find_map(|parent| {
-            let what = format!(
-                "the user {} cannot enter {}, which holds {key}",
-                self.denied_user("-x", parent)?,
-                parent.display()
-            );
-            Some(Diagnosis::error(
-                TOPIC,
-                what,
-                format!("To allow it, run: chmod o+x {}", absolute_word(parent)),
-            ))
+        let inaccessible = parents.into_iter().find_map(|parent| {
+            let user = self.denied_user("-x", parent)?;
+            let what = format!("the user {user} cannot enter {}, which holds {key}", parent.display());
+            let fix = format!("To allow it, run: chmod o+x {}", absolute_word(parent));
+            Some(Diagnosis::error(TOPIC, what, fix))
         });
-        sandbox.into_iter().chain(closed).collect()
+        sandbox.into_iter().chain(inaccessible).collect()
     }
 
     fn examine_file(&self, key: &str, file: &Path) -> Vec<Diagnosis> {
         let shown = file.display();
-        let sandbox = drop_in(format!("zkfast.service cannot see {key} {shown}"), &self.lines_to_see(file));
+        let sandbox =
+            sandbox_error(format!("zkfast.service cannot see {key} {shown}"), &self.lines_to_see(file));
         let unreadable = self.denied_user("-r", file).map(|user| {
             let fix = "Let that user read the file and enter its directories, or give it a copy.";
             Diagnosis::error(TOPIC, format!("the user {user} cannot read {key} {shown}"), fix)
@@ -162,21 +152,17 @@ impl SystemdService {
 
     /// The lines that the unit needs to see `path`.
     fn lines_to_see(&self, path: &Path) -> Vec<String> {
-        let is_bound = is_below(path, self.bound("BindPaths").chain(self.bound("BindReadOnlyPaths")));
+        let is_bound =
+            is_below(path, self.mount_points("BindPaths").chain(self.mount_points("BindReadOnlyPaths")));
         let hides_homes = match self.0.value("ProtectHome") {
             Some("read-only") => false,
             Some("tmpfs") => !is_bound,
             _ => self.0.is_on("ProtectHome"),
         };
         let hides_temporary = self.0.is_on("PrivateTmp") && !is_bound;
-        [
-            ("PrivateTmp=no", hides_temporary && is_below(path, TEMPORARY)),
-            ("ProtectHome=read-only", hides_homes && is_below(path, HOMES)),
-        ]
-        .into_iter()
-        .filter(|(_, is_needed)| *is_needed)
-        .map(|(line, _)| line.to_owned())
-        .collect()
+        let temporary = (hides_temporary && is_below(path, TEMPORARY)).then_some("PrivateTmp=no");
+        let homes = (hides_homes && is_below(path, HOMES)).then_some("ProtectHome=read-only");
+        temporary.into_iter().chain(homes).map(str::to_owned).collect()
     }
 
     /// Whether `dir` is writable once it is visible.
@@ -189,21 +175,21 @@ impl SystemdService {
         let listed = self.0.list("ReadWritePaths").into_iter();
         let mut writable = listed
             .map(|word| PathBuf::from(word.trim_start_matches(['-', '+'])))
-            .chain(self.bound("BindPaths"))
+            .chain(self.mount_points("BindPaths"))
             .chain(below("StateDirectory", "/var/lib"))
             .chain(below("LogsDirectory", "/var/log"));
         !is_protected || writable.any(|parent| resolved(dir).starts_with(resolved(&parent)))
     }
 
     /// The mount points of `key`, whose words have the form `SOURCE[:TARGET[:OPTIONS]]`.
-    fn bound(&self, key: &str) -> impl Iterator<Item = PathBuf> {
+    fn mount_points(&self, key: &str) -> impl Iterator<Item = PathBuf> {
         self.0
             .list(key)
             .into_iter()
             .filter_map(|word| word.trim_start_matches('-').split(':').take(2).last().map(PathBuf::from))
     }
 
-    /// The service's user, if `test CONDITION PATH` fails for it. Only root can find that out.
+    /// The service's user, if `test CONDITION PATH` fails as that user. `None` unless this process is root.
     fn denied_user(&self, condition: &str, path: &Path) -> Option<&str> {
         let user = self.0.value("User").filter(|_| rustix::process::geteuid().is_root())?;
         let group = self.0.value("Group").unwrap_or(user);
@@ -215,7 +201,8 @@ impl SystemdService {
     }
 }
 
-/// The warnings for data in an unsuitable place. If the server `is_service`, its unit has been examined.
+/// The warnings for data in a temporary or home directory. If the server runs as the service (`is_service`),
+/// [`SystemdService::examine`] covers home directories.
 pub(super) fn unsuitable_directories(cfg: &Config, is_service: bool) -> Vec<Diagnosis> {
     let examine = |(key, dir): (&str, &Path)| {
         let (problem, fix) = if is_below(dir, TEMPORARY) {
@@ -236,8 +223,8 @@ pub(super) fn unsuitable_directories(cfg: &Config, is_service: bool) -> Vec<Diag
     super::disk::directories(cfg).into_iter().filter_map(examine).collect()
 }
 
-/// The error `what` with the command that adds `lines` to the unit, if there are any.
-fn drop_in(what: String, lines: &[String]) -> Option<Diagnosis> {
+/// The error `what`, with a command that adds `lines` to the unit as a drop-in. `None` without lines.
+fn sandbox_error(what: String, lines: &[String]) -> Option<Diagnosis> {
     let words = Vec::from_iter(lines.iter().map(|line| shell_word(line))).join(" ");
     let fix = format!(
         "To allow it, run: mkdir -p {DROP_INS} && printf '%s\\n' '' '[Service]' {words} >> {DROP_INS}/paths.conf \
@@ -252,6 +239,6 @@ pub(super) fn is_below(path: &Path, parents: impl IntoIterator<Item = impl AsRef
     parents.into_iter().any(|parent| path.starts_with(&parent) || real.starts_with(&parent))
 }
 
-fn resolved(path: &Path) -> PathBuf {
+pub(super) fn resolved(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }

@@ -1,4 +1,5 @@
-//! What a switch from the running Apache ZooKeeper to zkfast would change.
+//! Finds the running Apache ZooKeeper, and reports what a **switch** would change. In a switch, the operator
+//! stops Apache and starts zkfast on the same data.
 
 use std::{
     io::ErrorKind,
@@ -30,13 +31,13 @@ const REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// The Apache server that zkfast would replace.
 pub(super) struct RunningApache {
-    /// The reason, if it cannot be read.
+    /// Its process, or the reason why that cannot be read.
     process: Result<ApacheProcess, String>,
     /// Its client port without TLS.
     address: Option<SocketAddr>,
     version: Option<String>,
     /// Whether it listens where zkfast would accept clients.
-    holds_client_port: bool,
+    pub(super) holds_client_port: bool,
 }
 
 impl RunningApache {
@@ -46,11 +47,8 @@ impl RunningApache {
         if running.is_some_and(|pid| !JvmProcess::is_jvm(pid)) {
             return None;
         }
-        let addresses: Vec<_> = options
-            .iter()
-            .flat_map(|options| [options.client_address, options.secure_address])
-            .flatten()
-            .collect();
+        let ports = options.iter().flat_map(|options| [options.client_address, options.secure_address]);
+        let addresses = Vec::from_iter(ports.flatten());
         let process = ApacheProcess::find(config, &addresses, running);
         let address = options.and_then(|options| client_address(options, process.as_ref().ok()));
         let holds_client_port = address.is_some()
@@ -65,16 +63,11 @@ impl RunningApache {
         self.process.as_ref().ok()
     }
 
-    pub(super) const fn holds_client_port(&self) -> bool {
-        self.holds_client_port
-    }
-
-    /// Its version, if it is known.
     pub(super) fn version(&self) -> Option<ApacheVersion> {
         ApacheVersion::parse(self.version.as_deref()?)
     }
 
-    /// What it serves at this moment.
+    /// Its current reply to `srvr`, if it serves clients.
     pub(super) fn served(&self) -> Option<Serving> {
         let state = cluster::parse(&self.reply_to("srvr")?);
         state.serving().filter(|served| !served.version.contains("zkfast")).cloned()
@@ -85,7 +78,8 @@ impl RunningApache {
         zkfast_client::four_letter_command_over(socket, None, command, REPLY_TIMEOUT, REPLY_BYTES_MAX).ok()
     }
 
-    /// The warning if zkfast's log is elsewhere. It goes to the file `output`, or else to the journal.
+    /// A warning if zkfast would write its log to another directory than Apache. zkfast logs to the file
+    /// `output`, or else to the journal.
     pub(super) fn log_move(&self, config: &Path, output: Option<&PathBuf>) -> Option<Diagnosis> {
         let process = self.process()?;
         let old = process.directory.join(process.flags.get("zookeeper.log.dir")?).canonicalize().ok()?;
@@ -96,10 +90,8 @@ impl RunningApache {
                 SwitchFix::EnvironmentLine(format!("ZOO_LOG_DIR={}", absolute_word(&old))),
             ),
             None => (
-                "zkfast.service logs to the journal".to_owned(),
-                SwitchFix::Advice(
-                    "Read it with journalctl -u zkfast, and adapt your log collector.".to_owned(),
-                ),
+                "zkfast.service logs to the journal".into(),
+                SwitchFix::Advice("Read it with journalctl -u zkfast, and adapt your log collector.".into()),
             ),
         };
         let what = format!("Apache logs to {}, but {new}", old.display());
@@ -112,17 +104,18 @@ impl RunningApache {
         format!("Apache ZooKeeper{version}")
     }
 
-    /// The finding in place of a trial of the ports.
+    /// The finding that replaces the test of whether the ports are free.
     pub(super) fn ports(&self) -> Diagnosis {
         Diagnosis::ok("ports", format!("not tried: {} holds them until you replace it", self.name()))
     }
 
-    /// The findings for a zkfast that starts with `config`, `flags` and `server`, which result in `options`.
+    /// Compares Apache with a zkfast that starts with `config`, `flags` and `arguments`. `options` result
+    /// from those three.
     pub(super) fn compare(
         &self,
         config: &Path,
         flags: &JavaFlags,
-        server: &Arguments,
+        arguments: &Arguments,
         options: Option<&ServeOptions>,
     ) -> Vec<Diagnosis> {
         let not_checked = |reason: &str| {
@@ -138,7 +131,7 @@ impl RunningApache {
             Err(reason) => return not_checked(reason),
         };
         let (own, apache) = match (
-            SwitchSide::read(config, flags, server.data_dir.as_deref()),
+            SwitchSide::read(config, flags, arguments.data_dir.as_deref()),
             SwitchSide::read_as_apache(&process.config, &process.flags, self.version().unwrap_or_default()),
         ) {
             (Ok(own), Ok(apache)) => (own, apache),
@@ -169,7 +162,8 @@ impl RunningApache {
     }
 }
 
-/// The address of zkfast's plain client port, if the server on it is the owner of the data.
+/// The address at which Apache serves on zkfast's plain client port. Without its process, a port in use
+/// counts only if the data directory has a snapshot.
 fn client_address(options: &ServeOptions, process: Option<&ApacheProcess>) -> Option<SocketAddr> {
     let mut address = options.client_address?;
     match process {
@@ -192,11 +186,10 @@ fn missing_provider(process: &ApacheProcess, apache: &SwitchSide) -> Option<Swit
         format!("Apache's zoo.cfg names {class}, which its class path lacks, so Apache cannot start again");
     let advice =
         "Add the provider's jars to Apache, or give zkfast a copy of zoo.cfg, and keep the line only there.";
-    let fix = SwitchFix::Advice(advice.to_owned());
     let port = apache.text(admin::METRICS_PORT.name).unwrap_or("7000");
     let has_provider =
         process.has_jar("prometheus") || process.listeners.iter().any(|held| held.port().to_string() == port);
-    (!has_provider).then_some(SwitchChange { risk: SwitchRisk::AccessOrData, what, fix })
+    (!has_provider).then(|| SwitchChange::advised(SwitchRisk::AccessOrData, what, advice))
 }
 
 fn finding(SwitchChange { risk, what, fix }: SwitchChange, config: &Path) -> Diagnosis {

@@ -1,8 +1,9 @@
-//! The answers that would change with a switch. zkfast answers like Apache 3.10, apart from the cases in
-//! `docs/reference/differences.md`, and Apache's own answers have changed since 3.6.0.
+//! Reports the replies to clients that would change if zkfast replaced the running Apache. zkfast replies
+//! like Apache 3.10, apart from the cases in `docs/reference/differences.md`. Apache's own replies have
+//! changed since 3.6.0.
 //!
-//! A difference that the data or the settings would meet is a warning. One that depends on the clients'
-//! requests cannot be observed, and is reported as unknown.
+//! A difference that affects the existing data is a warning. If it depends on the clients' requests, the
+//! check cannot observe it, and reports it as unknown.
 
 use super::{
     diagnosis::Diagnosis,
@@ -14,13 +15,14 @@ use zkfast_config::{Config, ensemble::SaslStage};
 use zkfast_tree::{NodeRef, Tree, acl, owned::Owner, quota};
 use zkfast_wire::Perms;
 
-/// A counter above this is about to overflow. The shipped alert has the same mark.
+/// A sequence counter above this is close to overflowing. The alert in `monitoring/` has the same threshold.
 const COUNTER_HIGH: i32 = i32::MAX / 5 * 4;
 
-/// Apache 3.9.5 has started on this many levels, and has failed on 7,000.
+/// Apache 3.9.5 can load a tree of this depth, and fails at 7,000 levels.
 const LEVELS_MAX: usize = 2000;
 
-/// The versions of Apache that differ from zkfast, by the first release with a change on each branch.
+/// The versions of Apache that differ from zkfast. A text such as "3.8.4 3.9.2" lists the first release with
+/// a change on each branch.
 #[derive(Clone, Copy)]
 enum Versions {
     All,
@@ -32,16 +34,16 @@ enum Versions {
     WithoutUtf8,
 }
 
-/// What it takes to meet a difference.
+/// The condition under which a difference affects clients.
 #[derive(Clone, Copy)]
 enum Cause {
-    /// Any client may meet it. The text says what to do.
+    /// It depends on the clients' requests. The text is the advice.
     Requests(&'static str),
-    /// The same, but only under these settings.
+    /// It depends on the requests, and on the settings that the function tests. The text is the advice.
     Settings(&'static str, fn(&Config) -> bool),
-    /// Clients meet it at these znodes, which the text describes.
+    /// It affects the znodes that the function selects, and that the text describes.
     Znodes(&'static str, fn(&Config, NodeRef<'_>) -> bool),
-    /// It loses data, if a client makes the request.
+    /// It depends on the clients' requests, and can lose data.
     RiskyRequests,
 }
 

@@ -1,5 +1,5 @@
-//! Whether the files hold the data that the running Apache serves. They can lack it, for example after a
-//! cleaner of `/tmp` has deleted a log, and still look whole.
+//! Checks that the files hold the data that the running Apache serves from memory, before zkfast replaces it.
+//! The files can look intact and lack data, for example after a cleaner of `/tmp` has deleted a log.
 
 use super::{
     data,
@@ -10,31 +10,32 @@ use super::{
 use crate::{launch::forecast::StartForecast, status::cluster::Serving, text::absolute_word};
 use std::{thread, time::Duration};
 use zkfast_config::Config;
-use zkfast_storage::{lock, log_scan::Finding, origin};
+use zkfast_storage::{data_dirs::log_zxid, lock, log_scan::Finding, origin};
 use zkfast_wire::Zxid;
 
-/// A follower can apply a write before it has logged it. Before a repeated reading, its log gets this time.
+/// The delay before each reading of the files. A follower can apply a write before it has logged it, so a
+/// mismatch is read again.
 const LOG_LAG: [Duration; 3] = [Duration::ZERO, Duration::from_millis(200), Duration::from_secs(2)];
 
 /// The findings about the data of `cfg`, beside `apache`.
 pub(super) fn examine(cfg: &Config, apache: &RunningApache) -> Vec<Diagnosis> {
     let mut findings = Vec::new();
     for lag in LOG_LAG {
-        // Apache comes first, so that writes in between only add to the files.
+        // Query Apache before reading the files, so that writes in between only add to the files.
         let served = apache.served();
         thread::sleep(lag);
         let (mut answers, mut mismatches) = (None, 0);
-        let found = data::read(cfg, &mut |tree| {
+        let forecast = data::forecast_start(cfg, &mut |tree| {
             answers = Some(switch_answers::differences(apache, cfg, Some(tree)));
             mismatches = tree.digest_mismatches().0;
         });
-        let removed = removed_log(cfg, apache, &found);
-        let comparison =
-            incomplete_history(cfg, &found, mismatches).unwrap_or_else(|| compare(served.as_ref(), &found));
+        let removed = removed_log(cfg, apache, &forecast);
+        let comparison = incomplete_history(cfg, &forecast, mismatches)
+            .unwrap_or_else(|| compare(served.as_ref(), &forecast));
         let is_final =
-            removed.is_some() || found.refusal.is_some() || comparison.severity <= Severity::Unknown;
+            removed.is_some() || forecast.refusal.is_some() || comparison.severity <= Severity::Unknown;
         let lacks_data = removed.is_some() || comparison.severity == Severity::Error;
-        findings = data::start(cfg, found, true);
+        findings = data::start_findings(cfg, forecast, true);
         findings.retain(|finding| !lacks_data || finding.severity > Severity::Ok);
         findings.push(removed.unwrap_or(comparison));
         findings.extend(answers.unwrap_or_else(|| switch_answers::differences(apache, cfg, None)));
@@ -45,37 +46,37 @@ pub(super) fn examine(cfg: &Config, apache: &RunningApache) -> Vec<Diagnosis> {
     findings
 }
 
-/// The remark on data that no zkfast has used, if no Apache runs on it either.
+/// The finding for data that only Apache has used, if that Apache is not running.
 pub(super) fn absent_apache(cfg: &Config) -> Option<Diagnosis> {
     let dirs = data::dirs(cfg);
-    let is_apache_s = !dirs.snapshots().ok()?.is_empty()
+    let is_from_apache = !dirs.snapshots().ok()?.is_empty()
         && lock::last_holder(&dirs.snapshots).is_none()
         && !origin::is_created_here(&dirs).ok()?;
     let what = "no running Apache was found, so neither its settings nor its data were compared";
     let fix = "If you are migrating, start Apache and check again on its host, as its user or as root.";
-    is_apache_s.then(|| Diagnosis::unknown(TOPIC, what, fix))
+    is_from_apache.then(|| Diagnosis::unknown(TOPIC, what, fix))
 }
 
-/// The error for files that reach the right zxid, but skip writes on the way. Apache still has those writes
-/// in its memory, so a start's advice to accept the loss comes too early.
-fn incomplete_history(cfg: &Config, found: &StartForecast, digest_mismatches: u64) -> Option<Diagnosis> {
+/// The error for files that reach the right zxid, but lack earlier writes. Apache still has those writes in
+/// memory, so the usual advice to accept the loss would be wrong.
+fn incomplete_history(cfg: &Config, forecast: &StartForecast, digest_mismatches: u64) -> Option<Diagnosis> {
     // With digests, a gap that has lost a write causes a mismatch too.
     let is_gap = |finding: &Finding| {
-        !finding.is_damage && finding.path.file_name().and_then(|name| first_zxid(name.to_str()?)).is_some()
+        !finding.is_damage && finding.path.file_name().and_then(|name| log_zxid(name.to_str()?)).is_some()
     };
-    let has_gap = !cfg.storage.digest_enabled && found.findings.iter().any(is_gap);
-    (digest_mismatches > 0 || has_gap || found.is_about_logs).then(|| {
+    let has_gap = !cfg.storage.digest_enabled && forecast.findings.iter().any(is_gap);
+    (digest_mismatches > 0 || has_gap || forecast.is_about_logs).then(|| {
         let what = "the files lead to another tree than the one that wrote them, so a switch or a restart would lose writes";
         let fix = format!("{KEEP_RUNNING} If Apache has logged a digest mismatch, see docs/runbooks.md, \"Data differs\".");
         Diagnosis::error(TOPIC, what, fix)
     })
 }
 
-fn last_zxid(found: &StartForecast) -> Zxid {
-    found.state.as_ref().map_or(Zxid(0), |state| state.last)
+fn last_zxid(forecast: &StartForecast) -> Zxid {
+    forecast.state.as_ref().map_or(Zxid(0), |state| state.last)
 }
 
-fn compare(served: Option<&Serving>, found: &StartForecast) -> Diagnosis {
+fn compare(served: Option<&Serving>, forecast: &StartForecast) -> Diagnosis {
     let not_compared = |reason: &str, fix: &str| {
         Diagnosis::unknown(TOPIC, format!("the files were not compared with Apache's data: {reason}"), fix)
     };
@@ -83,16 +84,16 @@ fn compare(served: Option<&Serving>, found: &StartForecast) -> Diagnosis {
         let fix = "Check again while Apache serves. For a TLS port, compare the zxid of its srvr by hand.";
         return not_compared("Apache does not report its zxid on a plain client port", fix);
     };
-    if found.refusal.is_some() {
+    if forecast.refusal.is_some() {
         return not_compared("zkfast would not start on them", "");
     }
-    let (last, zxid) = (last_zxid(found), Zxid(served.zxid.cast_signed()));
+    let (last, zxid) = (last_zxid(forecast), Zxid(served.zxid.cast_signed()));
     // Apache counts the root twice.
     let served_znodes = served.znodes.saturating_sub(1);
-    let znodes = found.state.as_ref().and_then(|state| state.counts).map(|(znodes, _)| znodes);
+    let znodes = forecast.state.as_ref().and_then(|state| state.counts).map(|(znodes, _)| znodes);
     let other_count = znodes.filter(|znodes| *znodes != served_znodes);
     // After an election, Apache reports the start of the epoch, which is no transaction.
-    let is_epoch_start = zxid.counter() == 0 && found.state.is_some() && other_count.is_none();
+    let is_epoch_start = zxid.counter() == 0 && forecast.state.is_some() && other_count.is_none();
     if last >= zxid || is_epoch_start {
         let Some(znodes) = other_count.filter(|_| last == zxid) else {
             return Diagnosis::ok(TOPIC, format!("the files reach the zxid that Apache serves, {zxid}"));
@@ -116,20 +117,20 @@ const KEEP_RUNNING: &str = "Keep Apache running, and find out what has removed i
                             with zkfast cli export.";
 
 /// The error for a log that Apache writes to, although it has been deleted.
-fn removed_log(cfg: &Config, apache: &RunningApache, found: &StartForecast) -> Option<Diagnosis> {
+fn removed_log(cfg: &Config, apache: &RunningApache, forecast: &StartForecast) -> Option<Diagnosis> {
     let (descriptor, name) =
-        apache.process()?.removed_logs().into_iter().max_by_key(|(_, name)| first_zxid(name))?;
-    let (dirs, first) = (data::dirs(cfg), first_zxid(&name)?);
+        apache.process()?.removed_logs().into_iter().max_by_key(|(_, name)| log_zxid(name))?;
+    let (dirs, first) = (data::dirs(cfg), log_zxid(&name)?);
     // A purge may delete an old log while Apache sends it to a follower.
     if dirs.logs().unwrap_or_default().iter().any(|log| log.zxid > first) {
         return None;
     }
-    let (file, last) = (dirs.logs.join(name), last_zxid(found));
+    let (file, last) = (dirs.logs.join(name), last_zxid(forecast));
     let what = format!(
         "Apache writes to {}, which has been deleted, so a switch or a restart would lose writes",
         file.display()
     );
-    let has_snapshot = found.state.as_ref().is_some_and(|state| state.snapshot.is_some());
+    let has_snapshot = forecast.state.as_ref().is_some_and(|state| state.snapshot.is_some());
     let is_all_that_is_missing = has_snapshot && last.0 + 1 >= first.0;
     let (source, target) = (absolute_word(&descriptor), absolute_word(&file));
     let fix = match is_all_that_is_missing {
@@ -142,8 +143,4 @@ fn removed_log(cfg: &Config, apache: &RunningApache, found: &StartForecast) -> O
         false => KEEP_RUNNING.to_owned(),
     };
     Some(Diagnosis::error(TOPIC, what, fix))
-}
-
-fn first_zxid(log_name: &str) -> Option<Zxid> {
-    i64::from_str_radix(log_name.strip_prefix("log.")?, 16).ok().map(Zxid)
 }

@@ -47,15 +47,11 @@ pub(super) fn changes(
     own: &SwitchSide,
 ) -> Vec<SwitchChange> {
     if listeners.is_empty() {
-        let what =
-            "Apache's ports were not checked: no listening socket of its process is visible".to_owned();
-        return vec![change(SwitchRisk::Behaviour, what, "")];
+        let what = "Apache's ports were not checked: no listening socket of its process is visible";
+        return vec![SwitchChange::advised(SwitchRisk::Behaviour, what, "")];
     }
     let cfg = &options.cfg;
-    let http = |wanted: Option<&HttpAddress>| {
-        let wanted = wanted?;
-        address::named(&cfg.listen, wanted.host.as_deref().unwrap_or("127.0.0.1"), wanted.port).ok()
-    };
+    let http = |wanted: Option<&HttpAddress>| address::of_http(&cfg.listen, wanted?).ok();
     let admin_address = http(cfg.admin.server.as_ref());
     let is_local = admin_address.is_some_and(|address| address.ip().is_loopback());
     let is_asked_for =
@@ -90,66 +86,62 @@ fn compare(
 ) -> Vec<SwitchChange> {
     let mut changes = Vec::new();
     for &(service, own) in services {
-        let on_port = listeners.iter().filter(|apaches| apaches.port() == own.port());
-        changes.extend(match on_port.max_by_key(|apaches| overlap(**apaches, own)) {
-            Some(apaches) => moved(service, *apaches, own),
-            None => opened(service, own),
+        let on_port = listeners.iter().filter(|apache| apache.port() == own.port());
+        changes.extend(match on_port.max_by_key(|apache| overlap(**apache, own)) {
+            Some(apache) => changed_address(service, *apache, own),
+            None => new_port(service, own),
         });
     }
     let is_kept = |port: u16| is_skipped(port) || services.iter().any(|(_, own)| own.port() == port);
-    changes.extend(listeners.iter().filter(|apaches| !is_kept(apaches.port())).map(|apaches| {
-        change(
-            SwitchRisk::Behaviour,
-            format!("Apache listens on {apaches}, but zkfast would not"),
-            "Find out what connects to this port. For JMX or a metrics agent, see docs/monitoring.md.",
-        )
-    }));
+    for apache in listeners.iter().filter(|apache| !is_kept(apache.port())) {
+        let what = format!("Apache listens on {apache}, but zkfast would not");
+        let advice =
+            "Find out what connects to this port. For JMX or a metrics agent, see docs/monitoring.md.";
+        changes.push(SwitchChange::advised(SwitchRisk::Behaviour, what, advice));
+    }
     changes
 }
 
 /// The change for a port that both servers have.
-fn moved(service: Service, apaches: SocketAddr, own: SocketAddr) -> Option<SwitchChange> {
+fn changed_address(service: Service, apache: SocketAddr, own: SocketAddr) -> Option<SwitchChange> {
     let (name, key) = service.names();
-    let (old, new) = (apaches.ip(), own.ip().to_canonical());
+    let (old, new) = (apache.ip(), own.ip().to_canonical());
     if old == new || old.is_unspecified() && new.is_unspecified() {
         return None;
     }
-    let what = format!("Apache listens on {apaches}, but zkfast's {name} would listen on {own}");
+    let what = format!("Apache listens on {apache}, but zkfast's {name} would listen on {own}");
     if !old.is_unspecified() && !new.is_loopback() {
         let (what, fix) =
             (what + ", so new hosts could connect", SwitchFix::ConfigLine(format!("{key}={old}")));
         return Some(SwitchChange { risk: SwitchRisk::AccessOrData, what, fix });
     }
     let old = if old.is_unspecified() { "0.0.0.0".to_owned() } else { old.to_string() };
-    let advice = format!("If they need this port, set {key}={old}.");
-    Some(change(
+    let what = what + ", so clients and probes of another address would fail";
+    Some(SwitchChange::advised(
         SwitchRisk::Behaviour,
-        what + ", so clients and probes of another address would fail",
-        &advice,
+        what,
+        format!("If they need this port, set {key}={old}."),
     ))
 }
 
 /// The change for a port that only zkfast has.
-fn opened(service: Service, own: SocketAddr) -> Option<SwitchChange> {
+fn new_port(service: Service, own: SocketAddr) -> Option<SwitchChange> {
     let what = format!("zkfast would open its {} on {own}, where Apache does not listen", service.names().0);
     let risk = if own.ip().is_loopback() { SwitchRisk::Behaviour } else { SwitchRisk::AccessOrData };
     match service {
-        // Only a key opens these ports, for example to replace a metrics agent.
+        // The operator has configured these ports explicitly, for example to replace a metrics agent.
         Service::Admin { is_asked_for: true } | Service::Metrics => None,
-        // It gives the users of this host no more than the client port does.
+        // On loopback, the AdminServer gives local users no more access than the client port does.
         Service::Admin { .. } if own.ip().is_loopback() => None,
-        // Not admin.enableServer: false stops backups, and true opens Apache's AdminServer to all hosts.
+        // The fix does not set admin.enableServer: false would stop backups, and true would open Apache's
+        // AdminServer to all hosts.
         Service::Admin { is_asked_for: false } => {
             Some(SwitchChange { risk, what, fix: SwitchFix::ConfigLine(LOCAL_ADMIN.to_owned()) })
         }
         Service::Clients | Service::SecureClients => {
-            Some(change(risk, what, "Use Apache's ports for the switch."))
+            Some(SwitchChange::advised(risk, what, "Use Apache's ports for the switch."))
         }
     }
-}
-
-fn change(risk: SwitchRisk, what: String, advice: &str) -> SwitchChange {
-    SwitchChange { risk, what, fix: SwitchFix::Advice(advice.to_owned()) }
 }
 
 #[cfg(test)]
@@ -161,7 +153,7 @@ mod tests {
     fn each_difference_in_ports_is_reported() {
         use SwitchRisk::{AccessOrData, Behaviour};
         let admin = Service::Admin { is_asked_for: false };
-        for (apaches, service, own, expected) in [
+        for (apache, service, own, expected) in [
             ("0.0.0.0:2181 [::]:40000", Service::Clients, "[::]:2181", None),
             (
                 "127.0.0.1:2181",
@@ -188,14 +180,14 @@ mod tests {
             ("[::]:7071", Service::Metrics, "[::]:7071", None),
         ] {
             let listeners: Vec<SocketAddr> =
-                apaches.split(' ').map(|text| text.parse().expect(text)).collect();
+                apache.split(' ').map(|text| text.parse().expect(text)).collect();
             let changes = compare(&listeners, &[(service, own.parse().expect(own))], |port| port == 40_000);
             let is_right = match (&changes[..], expected) {
                 ([], None) => true,
                 ([one], Some((risk, words))) => one.risk == risk && format!("{one:?}").contains(words),
                 _ => false,
             };
-            assert!(is_right, "{apaches} and {own}: {changes:?}");
+            assert!(is_right, "{apache} and {own}: {changes:?}");
         }
     }
 }

@@ -21,10 +21,10 @@ pub(super) struct UnitFile(Vec<(String, String)>);
 impl UnitFile {
     /// The unit `name` of the system below `root`, if it is installed.
     pub(super) fn read(root: &Path, name: &str) -> Option<Self> {
-        let places = DIRECTORIES.map(|dir| root.join(dir));
-        let unit = places.iter().find_map(|dir| fs::read_to_string(dir.join(name)).ok())?;
+        let directories = DIRECTORIES.map(|dir| root.join(dir));
+        let unit = directories.iter().find_map(|dir| fs::read_to_string(dir.join(name)).ok())?;
         let folder = Path::new(name).with_added_extension("d");
-        let entries = places.iter().rev().flat_map(|dir| fs::read_dir(dir.join(&folder)));
+        let entries = directories.iter().rev().flat_map(|dir| fs::read_dir(dir.join(&folder)));
         let drop_ins: BTreeMap<_, _> =
             entries.flatten().flatten().map(|entry| (entry.file_name(), entry.path())).collect();
         let drop_ins = drop_ins.values().filter(|file| file.extension().is_some_and(|end| end == "conf"));
@@ -93,7 +93,7 @@ fn service_section(text: &str) -> Vec<(String, String)> {
     pairs
 }
 
-/// The variables in an `EnvironmentFile` (systemd.exec(5)). It is no script: systemd expands nothing, and
+/// The variables in an `EnvironmentFile` (systemd.exec(5)). It is not a script: systemd expands nothing, and
 /// ignores a line that begins with `export`.
 fn assignments(text: &str) -> Vec<(String, String)> {
     let (mut rest, mut found) = (text, Vec::new());
@@ -105,7 +105,7 @@ fn assignments(text: &str) -> Vec<(String, String)> {
             continue;
         };
         let mut chars = rest[name.len() + 1..].trim_start_matches([' ', '\t']).chars();
-        let value = value_of(&mut chars);
+        let value = parse_value(&mut chars);
         rest = chars.as_str();
         if !name.trim().contains(char::is_whitespace) {
             found.push((name.trim().to_owned(), value));
@@ -115,7 +115,7 @@ fn assignments(text: &str) -> Vec<(String, String)> {
 }
 
 /// Takes a value up to the end of its line. Quotes count only at its start, and may span lines.
-fn value_of(chars: &mut Chars<'_>) -> String {
+fn parse_value(chars: &mut Chars<'_>) -> String {
     let (mut value, mut quote) = (String::new(), None);
     while let Some(char) = chars.next() {
         match (char, quote) {
@@ -141,7 +141,7 @@ mod tests {
         assert_eq!(Vec::from_iter(found), ["B:-Da=1 -Db=$C", "E:x\ny", "F:a b", "G:\\"]);
     }
 
-    /// Danger: `check` passes a directory by a line that systemd ignores or has overridden.
+    /// Danger: `check` accepts a directory because of a line that systemd ignores or has overridden.
     #[test]
     fn drop_ins_apply_in_systemd_s_order() {
         let root = tempfile::tempdir().expect("a directory");

@@ -1,5 +1,6 @@
-//! Which settings decide on members, data or access. The rules depend on the key, so they hold for every
-//! variable and flag that sets it.
+//! Classifies a setting by its effect on members, data or access. The class depends on the key and its value,
+//! and not on the container variable or flag that sets it. The comparison with a running Apache uses the same
+//! classes.
 
 use zkfast_config::{
     Whitelist,
@@ -16,8 +17,8 @@ pub(super) const MONITORING: [&str; 6] = ["srvr", "mntr", "ruok", "stat", "isro"
 const ACCESS_WORDS: [&str; 9] =
     ["auth", "sasl", "ssl", "tls", "secure", "kerberos", "portaddress", "serveraddress", "enableserver"];
 
-/// The keys that lift a protection, each with the value that keeps it. That value is the default of all three
-/// images. A name matches the end of a key.
+/// The keys that can lift a protection, each with the value that keeps it, if there is one. That value is the
+/// default of all three images. A name matches the end of a key.
 const WEAKENING: &[(&str, Option<&str>)] = &[
     ("skipACL", Some("no")),
     ("forceSync", Some("yes")),
@@ -40,10 +41,13 @@ const WEAKENING: &[(&str, Option<&str>)] = &[
     ("admin.trustRootAcl", Some("false")),
 ];
 
+/// What a setting affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Concern {
+    /// Neither members, data nor access.
     Tuning,
     Members,
+    /// The location of the data.
     Data,
     /// The setting restricts access.
     Restriction,

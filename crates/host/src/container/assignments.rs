@@ -1,4 +1,5 @@
-//! The values that variables, flags and defaults give to keys, and the rule for two values of one key.
+//! An **assignment** is one value for one key of `zoo.cfg`, from a container variable, a Java flag or an
+//! image's default. This file merges the assignments, and decides between two values of one key.
 
 use super::{
     access::{self, Concern},
@@ -12,9 +13,9 @@ use zkfast_config::{
     properties,
 };
 
-/// How an assignment reaches the server.
+/// The form in which an assignment reaches the server.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) enum Carrier {
+pub(super) enum SettingForm {
     /// This line of `zoo.cfg`, with the user's escapes.
     Line(String),
     /// The property with this name, from a variable that the server reads only in the image.
@@ -29,16 +30,22 @@ pub(super) enum Carrier {
 pub(super) struct Assignment {
     pub(super) key: String,
     pub(super) value: String,
-    pub(super) carrier: Carrier,
-    /// A variable's name, or whose default this is.
+    pub(super) form: SettingForm,
+    /// For messages: the name of the variable, or "the defaults of" an image.
     pub(super) source: String,
     /// The images that read the variable. A default has none.
     pub(super) vendors: Vec<Vendor>,
-    /// The variable is zkfast's documented way to set any key, whichever image it replaces.
+    /// It comes from `ZOO_CFG_EXTRA` or one of Java's own variables. These set any key directly, whichever
+    /// image zkfast replaces.
     pub(super) is_direct: bool,
 }
 
 impl Assignment {
+    fn new(key: &str, value: &str, form: SettingForm, source: &str, vendors: &[Vendor]) -> Self {
+        let (key, value, source) = (key.to_owned(), value.to_owned(), source.to_owned());
+        Self { key, value, form, source, vendors: vendors.to_vec(), is_direct: false }
+    }
+
     /// One line of `zoo.cfg`. The server reports a line that cannot be parsed.
     pub(super) fn line(variable: &SetVariable, text: &str) -> Self {
         let is_direct = variable.row.meaning == Meaning::Lines;
@@ -47,15 +54,8 @@ impl Assignment {
 
     pub(super) fn line_from(source: &str, vendors: &[Vendor], text: &str) -> Self {
         let property = properties::parse(text.as_bytes()).unwrap_or_default().pop();
-        let (key, value) = property.map_or((text.to_owned(), String::new()), |line| (line.key, line.value));
-        Self {
-            key,
-            value,
-            carrier: Carrier::Line(text.to_owned()),
-            source: source.to_owned(),
-            vendors: vendors.to_vec(),
-            is_direct: false,
-        }
+        let (key, value) = property.as_ref().map_or((text, ""), |line| (&line.key, &line.value));
+        Self::new(key, value, SettingForm::Line(text.to_owned()), source, vendors)
     }
 
     /// The flag `-Dname=value`.
@@ -66,43 +66,35 @@ impl Assignment {
             None if keys::in_java(name).is_some() => name.to_owned(),
             None => format!("-D{name}"),
         };
-        Self {
-            key,
-            value: value.to_owned(),
-            carrier: Carrier::Flag(name.to_owned()),
-            source: source.to_owned(),
-            vendors: vendors.to_vec(),
-            is_direct: false,
-        }
+        Self::new(&key, value, SettingForm::Flag(name.to_owned()), source, vendors)
     }
 
     pub(super) fn default(vendor: Vendor, key: &str, value: &str) -> Self {
-        Self {
-            key: key.to_owned(),
-            value: value.to_owned(),
-            carrier: Carrier::Line(format!("{key}={value}")),
-            source: format!("the defaults of {vendor}"),
-            vendors: Vec::new(),
-            is_direct: false,
-        }
+        let source = format!("the defaults of {vendor}");
+        Self::new(key, value, SettingForm::Line(format!("{key}={value}")), &source, &[])
+    }
+
+    /// The default in the image's table, which must have one for `key`.
+    pub(super) fn from_table(vendor: Vendor, key: &str) -> Self {
+        Self::default(vendor, key, vendor.default(key).expect("the image's table has this default"))
     }
 
     pub(super) fn with_value(mut self, value: String) -> Self {
         if self.is_line() {
-            self.carrier = Carrier::Line(format!("{}={value}", self.key));
+            self.form = SettingForm::Line(format!("{}={value}", self.key));
         }
         Self { value, ..self }
     }
 
     pub(super) fn is_line(&self) -> bool {
-        matches!(self.carrier, Carrier::Line(_))
+        matches!(self.form, SettingForm::Line(_))
     }
 
     pub(super) fn concern(&self) -> Concern {
         access::concern(&self.key, &self.value)
     }
 
-    /// Whether a user who replaces this image has meant it to apply.
+    /// Whether the assignment applies in the image of `vendor`.
     pub(super) fn belongs_to(&self, vendor: Vendor) -> bool {
         self.is_direct || self.vendors.contains(&vendor)
     }
@@ -160,6 +152,8 @@ impl Assignments {
     }
 }
 
+/// Decides between two assignments of one key. If they come from different images and differ in more than
+/// tuning, the start is refused.
 fn winner(old: &Assignment, new: &Assignment, chosen: Vendor, remarks: &mut Remarks) -> Assignment {
     if old.value == new.value {
         let mut both = new.clone();
@@ -180,7 +174,9 @@ fn winner(old: &Assignment, new: &Assignment, chosen: Vendor, remarks: &mut Rema
     winner.clone()
 }
 
-/// A leftover variable of another image had no effect there, so it must not lift a protection here.
+/// Drops an assignment that lifts a protection, unless the `chosen` image reads its variable. A leftover
+/// variable of another image had no effect before the move to zkfast. A whitelist keeps its monitoring
+/// commands.
 fn without_weakening(one: Assignment, chosen: Vendor, remarks: &mut Remarks) -> Option<Assignment> {
     let Some(&vendor) = one.vendors.first().filter(|_| !one.belongs_to(chosen)) else { return Some(one) };
     let advice = choice::advice(vendor);

@@ -1,4 +1,5 @@
-//! Chooses the image whose defaults apply. No restriction and no existing data depends on this choice.
+//! Guesses for which of the three replaced images a container was written, from its variables and volumes.
+//! The defaults of this **chosen** image apply. No restriction and no existing data depends on the choice.
 
 use super::{
     filesystem::ContainerFiles,
@@ -11,45 +12,49 @@ use zkfast_config::Environment;
 /// The variable that overrides the choice.
 pub(super) const OVERRIDE: &str = "ZKFAST_IMAGE_DEFAULTS";
 
+/// Evidence that the container was written for one image.
 #[derive(Clone, Copy, PartialEq)]
-enum Sign {
+enum Clue {
     /// These variables are set, the first one in the image's own syntax.
     Set(&'static [&'static str]),
+    /// This variable is `yes`.
     On(&'static str),
+    /// A volume is mounted in this directory.
     Volume(&'static str),
     /// Any variable that only this image reads.
     Other,
 }
 
-const WITH_FLAGS: Sign = Sign::Set(&["ZOOKEEPER_CLIENT_PORT", "KAFKA_OPTS"]);
+const PORT_AND_KAFKA_OPTS: Clue = Clue::Set(&["ZOOKEEPER_CLIENT_PORT", "KAFKA_OPTS"]);
 
-/// The first sign that is present decides. People often copy the later ones between files for different
-/// images.
-const SIGNS: &[(Vendor, Sign)] = &[
-    (Confluent, Sign::Set(&["ZOOKEEPER_SECURE_CLIENT_PORT"])),
-    (Bitnami, Sign::On("ZOO_TLS_CLIENT_ENABLE")),
-    (Bitnami, Sign::On("ZOO_TLS_QUORUM_ENABLE")),
-    (Bitnami, Sign::Set(&["ZOO_SERVERS"])),
-    (Confluent, Sign::Set(&["ZOOKEEPER_SERVERS", "ZOOKEEPER_CLIENT_PORT"])),
-    (Confluent, WITH_FLAGS),
-    (Official, Sign::Set(&["ZOO_SERVERS"])),
-    (Bitnami, Sign::Volume("/bitnami")),
-    (Bitnami, Sign::Set(&["ZOO_PORT_NUMBER", "ZOO_MY_ID"])),
-    (Official, Sign::Set(&["ZOO_MY_ID"])),
-    (Bitnami, Sign::Set(&["ZOO_SERVER_ID"])),
-    (Bitnami, Sign::On("ZOO_ENABLE_AUTH")),
-    (Confluent, Sign::Set(&["ZOOKEEPER_CLIENT_PORT"])),
-    (Confluent, Sign::Set(&["ZOOKEEPER_SERVER_ID"])),
-    (Bitnami, Sign::Set(&["ZOO_PORT_NUMBER"])),
-    (Bitnami, Sign::Set(&["ALLOW_ANONYMOUS_LOGIN"])),
-    (Bitnami, Sign::Set(&["ALLOW_EMPTY_PASSWORD"])),
-    (Official, Sign::Other),
-    (Bitnami, Sign::Other),
+/// The first clue that is present decides. The later ones are weaker, because people often copy those
+/// variables between the files for different images.
+const CLUES: &[(Vendor, Clue)] = &[
+    (Confluent, Clue::Set(&["ZOOKEEPER_SECURE_CLIENT_PORT"])),
+    (Bitnami, Clue::On("ZOO_TLS_CLIENT_ENABLE")),
+    (Bitnami, Clue::On("ZOO_TLS_QUORUM_ENABLE")),
+    (Bitnami, Clue::Set(&["ZOO_SERVERS"])),
+    (Confluent, Clue::Set(&["ZOOKEEPER_SERVERS", "ZOOKEEPER_CLIENT_PORT"])),
+    (Confluent, PORT_AND_KAFKA_OPTS),
+    (Official, Clue::Set(&["ZOO_SERVERS"])),
+    (Bitnami, Clue::Volume("/bitnami")),
+    (Bitnami, Clue::Set(&["ZOO_PORT_NUMBER", "ZOO_MY_ID"])),
+    (Official, Clue::Set(&["ZOO_MY_ID"])),
+    (Bitnami, Clue::Set(&["ZOO_SERVER_ID"])),
+    (Bitnami, Clue::On("ZOO_ENABLE_AUTH")),
+    (Confluent, Clue::Set(&["ZOOKEEPER_CLIENT_PORT"])),
+    (Confluent, Clue::Set(&["ZOOKEEPER_SERVER_ID"])),
+    (Bitnami, Clue::Set(&["ZOO_PORT_NUMBER"])),
+    (Bitnami, Clue::Set(&["ALLOW_ANONYMOUS_LOGIN"])),
+    (Bitnami, Clue::Set(&["ALLOW_EMPTY_PASSWORD"])),
+    (Official, Clue::Other),
+    (Bitnami, Clue::Other),
 ];
 
 pub(super) struct ImageChoice {
     pub(super) vendor: Vendor,
-    /// The image whose variables may lift a protection. `KAFKA_OPTS` can do that, so it is no sign here.
+    /// The image whose variables may lift a protection. It is chosen without the clue `KAFKA_OPTS`, which
+    /// could otherwise authorize its own flags.
     pub(super) trusted: Vendor,
     /// The images for which the container may have been written, the chosen one first.
     pub(super) candidates: Vec<Vendor>,
@@ -71,19 +76,19 @@ impl ImageChoice {
             }
             remarks.ignore(OVERRIDE, "it must be official, bitnami or confluent");
         }
-        let evidence = |vendor: Vendor, sign: Sign| match sign {
-            Sign::Set(names) => {
+        let evidence = |vendor: Vendor, clue: Clue| match clue {
+            Clue::Set(names) => {
                 let is_own = variables.get(names[0]).is_some_and(|first| first.vendors == [vendor]);
                 let are_set = names.iter().all(|name| variables.get(name).is_some());
                 (is_own && are_set).then(|| names.join(" and "))
             }
-            Sign::On(name) => variables.is_on(name).then(|| name.to_owned()),
-            Sign::Volume(path) => files.has_volume(path).then(|| format!("the volume in {path}")),
-            Sign::Other => variables.only_of(vendor).map(|variable| variable.name.clone()),
+            Clue::On(name) => variables.is_on(name).then(|| name.to_owned()),
+            Clue::Volume(path) => files.has_volume(path).then(|| format!("the volume in {path}")),
+            Clue::Other => variables.only_of(vendor).map(|variable| variable.name.clone()),
         };
-        let present: Vec<_> = SIGNS
+        let present: Vec<_> = CLUES
             .iter()
-            .filter_map(|&(vendor, sign)| Some((vendor, sign, evidence(vendor, sign)?)))
+            .filter_map(|&(vendor, clue)| Some((vendor, clue, evidence(vendor, clue)?)))
             .collect();
         let (vendor, reason) = match present.first() {
             Some((vendor, _, evidence)) => (*vendor, format!("of {evidence}")),
@@ -94,11 +99,11 @@ impl ImageChoice {
              bitnami or confluent."
         ));
         let is_possible = |other: &Vendor| {
-            variables.only_of(*other).is_some() || present.iter().any(|sign| sign.0 == *other)
+            variables.only_of(*other).is_some() || present.iter().any(|clue| clue.0 == *other)
         };
         let mut candidates = vec![vendor];
         candidates.extend(Vendor::ALL.into_iter().filter(|other| *other != vendor).filter(is_possible));
-        let trusted = present.iter().find(|sign| sign.1 != WITH_FLAGS).map_or(vendor, |sign| sign.0);
+        let trusted = present.iter().find(|clue| clue.1 != PORT_AND_KAFKA_OPTS).map_or(vendor, |clue| clue.0);
         Self { vendor, trusted, candidates }
     }
 }

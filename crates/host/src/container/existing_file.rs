@@ -1,5 +1,5 @@
-//! A `zoo.cfg` that is mounted, or left from an earlier start. As in the official image and Bitnami's, it
-//! takes the place of all lines that variables would set.
+//! Handles a `zoo.cfg` that is mounted into the container, or left from an earlier start. As in the official
+//! image and Bitnami's, it replaces all lines that the container's variables would set.
 
 use super::{
     access::{self, Concern},
@@ -25,12 +25,14 @@ impl ExistingFile {
         self.lines.iter().rfind(|line| line.key == key).map(|line| line.value.as_str())
     }
 
-    /// A dynamic file counts as two servers.
+    /// The number of server lines. A dynamic file counts as two, because callers only distinguish one server
+    /// from several.
     pub(super) fn server_count(&self) -> usize {
         let listed = self.lines.iter().filter(|line| line.key.starts_with("server.")).count();
         if self.get("dynamicConfigFile").is_some() { 2 } else { listed }
     }
 
+    /// Whether the file already has the effect of `line`.
     fn contains(&self, line: &Assignment) -> bool {
         // A reconfig moves these keys to the dynamic file.
         let may_move = line.concern() == Concern::Members
@@ -44,37 +46,38 @@ impl ExistingFile {
     }
 
     /// Whether an earlier start has written the file from these assignments.
-    pub(super) fn was_written_from(&self, set: &Assignments) -> bool {
+    pub(super) fn was_written_from(&self, merged: &Assignments) -> bool {
         let has_own_address =
-            self.get(ADDRESS).is_some() && !set.get(ADDRESS).is_some_and(Assignment::is_line);
-        !has_own_address && set.iter().filter(|one| one.is_line()).all(|line| self.contains(line))
+            self.get(ADDRESS).is_some() && !merged.get(ADDRESS).is_some_and(Assignment::is_line);
+        !has_own_address && merged.iter().filter(|one| one.is_line()).all(|line| self.contains(line))
     }
 
-    /// Removes the lines from `set`, and reports those that the file does not have. The `flags` that
+    /// Removes the lines from `merged`, and reports those that the file does not have. The `flags` that
     /// those lines overrode apply again.
     pub(super) fn replace_lines(
         &self,
-        set: &mut Assignments,
+        merged: &mut Assignments,
         flags: &Assignments,
         chosen: Vendor,
         remarks: &mut Remarks,
     ) {
         let path = &self.path;
-        let lines: Vec<_> = set.iter().filter(|one| one.is_line()).cloned().collect();
+        let lines: Vec<_> = merged.iter().filter(|one| one.is_line()).cloned().collect();
         for line in lines {
-            set.remove(&line.key);
+            merged.remove(&line.key);
             let in_file = self.get(&line.key).map(|value| access::concern(&line.key, value));
             let is_lost = line.concern() == Concern::Restriction && in_file != Some(Concern::Restriction);
             let is_default = line.vendors.is_empty();
             if self.contains(&line) || line.vendors.contains(&Vendor::Official) {
-                // Users of the official image know that its variables only fill a new file.
+                // No message is needed. Users of the official image know that its variables only fill a new
+                // file.
             } else if is_default {
                 if line.key == ADDRESS && in_file.is_none() && self.get(ENABLED) != Some("false") {
                     admin_server::explain_loopback(path, remarks);
-                    set.put(admin_server::as_flag(line));
+                    merged.put(admin_server::as_flag(line));
                 }
             } else if is_lost && in_file.is_none() && line.key.starts_with("admin.") {
-                set.put(admin_server::as_flag(line));
+                merged.put(admin_server::as_flag(line));
             } else if is_lost {
                 let Assignment { key, source, .. } = line;
                 remarks.refuse(format!(
@@ -85,11 +88,11 @@ impl ExistingFile {
                 remarks.ignore(&line.source, format!("the existing {path} takes precedence"));
             }
         }
-        flags.iter().for_each(|flag| set.put_if_unset(flag.clone()));
+        flags.iter().for_each(|flag| merged.put_if_unset(flag.clone()));
         match self.get(ADDRESS) {
             // The server would warn that the file overrides the default.
-            Some(_) => set.remove(ADDRESS),
-            None => set.put_if_unset(admin_server::open_address(chosen)),
+            Some(_) => merged.remove(ADDRESS),
+            None => merged.put_if_unset(admin_server::open_address(chosen)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The container's directories and mounts, as the translation sees them. Nothing here writes.
+//! Reads the container's directories and mounts, to find its volumes and its data. Nothing here writes.
 
 use rustix::fs::Access;
 use std::{
@@ -9,11 +9,12 @@ use zkfast_procfs::Mount;
 
 pub(super) struct ContainerFiles {
     root: PathBuf,
-    /// Each mount point, and whether the next container gets the same files.
+    /// Each mount point, and whether its files outlast the container.
     mounts: Vec<(PathBuf, bool)>,
 }
 
 impl ContainerFiles {
+    /// `root` is `/`, except in tests.
     pub(super) fn below(root: &Path) -> Self {
         let table = Mount::read_all(root).unwrap_or_default();
         let mounts = table.iter().map(|mount| (mount.point.clone(), outlasts_container(mount))).collect();
@@ -54,7 +55,7 @@ impl ContainerFiles {
         has_entries || self.is_mount_point(path)
     }
 
-    /// Whether `path` is on a mount that the next container gets too.
+    /// Whether `path` is on a mount whose files outlast the container.
     pub(super) fn is_persistent(&self, path: &str) -> bool {
         let above = self.mounts.iter().filter(|(point, _)| Path::new(path).starts_with(point));
         above.max_by_key(|(point, _)| point.as_os_str().len()).is_some_and(|mount| mount.1)
@@ -68,7 +69,8 @@ impl ContainerFiles {
         self.has_files(dir, "log.")
     }
 
-    /// A directory that this user cannot read may have data too.
+    /// Whether `dir` has snapshots or logs. A persistent directory that this user cannot read counts as
+    /// having some.
     pub(super) fn has_data(&self, dir: &str) -> bool {
         let listing = fs::read_dir(self.locate(dir).join("version-2"));
         let is_hidden = listing.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
@@ -85,6 +87,7 @@ impl ContainerFiles {
 fn outlasts_container(mount: &Mount) -> bool {
     let source = mount.root.to_string_lossy();
     let name = source.trim_end_matches("/_data").rsplit('/').next().unwrap_or_default();
+    // Docker names an anonymous volume with 64 hexadecimal digits.
     let has_random_name = name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
     let is_anonymous = source.contains("/volumes/") && has_random_name;
     mount.point != Path::new("/") && mount.kind != "tmpfs" && !is_anonymous

@@ -1,10 +1,11 @@
-//! Decides which JAAS file the server reads, and whether the entry point may write `zoo_jaas.conf`.
+//! Decides which JAAS file a container's server reads, and whether the container's entry point may write
+//! `zoo_jaas.conf` from Bitnami's SASL variables.
 //!
 //! Bitnami's image writes that file, and appends its flag to `JVMFLAGS`, only when it also writes `zoo.cfg`.
 //! So the variables win over a flag, unless the user has supplied `zoo.cfg`.
 
 use super::{
-    assignments::{Assignment, Assignments, Carrier},
+    assignments::{Assignment, Assignments, SettingForm},
     choice::{self, ImageChoice},
     filesystem::ContainerFiles,
     images::Vendor,
@@ -14,7 +15,7 @@ use super::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha2::{Digest, Sha256};
 use std::{os::unix::fs::MetadataExt, path::Path};
-use zkfast_config::sasl::JAAS_KEY;
+use zkfast_config::sasl::{JAAS_KEY, jaas_path};
 
 /// In the image, this is another name of the same file.
 const BITNAMI_PATH: &str = "/opt/bitnami/zookeeper/conf/zoo_jaas.conf";
@@ -51,28 +52,29 @@ impl JaasFile {
     /// The flag that names this file, if the variables turn SASL on.
     pub(super) fn flag(&self, logins: &ImageLogins) -> Option<Assignment> {
         let flag = Assignment::flag(logins.source?, &[Vendor::Bitnami], JAAS_KEY, &self.path);
-        Some(Assignment { carrier: Carrier::DefaultFlag(JAAS_KEY.to_owned()), ..flag })
+        Some(Assignment { form: SettingForm::DefaultFlag(JAAS_KEY.to_owned()), ..flag })
     }
 
     /// Chooses between this file and one that a flag names. Leaves in `logins.jaas` the text for this file,
     /// or nothing if the server reads the other one.
-    pub(super) fn settle(
+    pub(super) fn choose(
         &self,
         logins: &mut ImageLogins,
-        set: &mut Assignments,
+        merged: &mut Assignments,
         choice: &ImageChoice,
         has_other_zoo_cfg: bool,
         remarks: &mut Remarks,
     ) {
         let Some(own) = self.flag(logins) else { return };
-        let other = set.get(&own.key).filter(|flag| !flag.is_line() && !self.is_named(&flag.value)).cloned();
+        let other =
+            merged.get(&own.key).filter(|flag| !flag.is_line() && !self.is_named(&flag.value)).cloned();
         if let Some(other) = other {
             // If an earlier start has written the file, `zoo.cfg` differs because variables have changed.
-            let is_injected = has_other_zoo_cfg && self.author != JaasAuthor::EntryPoint;
+            let is_user_config = has_other_zoo_cfg && self.author != JaasAuthor::EntryPoint;
             let is_bitnami = choice.trusted == Vendor::Bitnami;
-            if !logins.has_accounts || is_injected || !is_bitnami {
+            if !logins.has_accounts || is_user_config || !is_bitnami {
                 let mut reason = format!("{} names another JAAS file. Remove that flag", other.source);
-                if !is_bitnami && !is_injected {
+                if !is_bitnami && !is_user_config {
                     reason = format!("{reason}. {}", choice::advice(Vendor::Bitnami));
                 }
                 if logins.has_accounts {
@@ -82,7 +84,7 @@ impl JaasFile {
                 return;
             }
             other.ignore(&format!("with {}, the logins are in {}", own.source, self.path), remarks);
-            set.put(own);
+            merged.put(own);
         }
         if logins.has_accounts && self.is_from_user() {
             let reason = format!("{} is your own file. Remove it to use the variables", self.path);
@@ -91,14 +93,15 @@ impl JaasFile {
         logins.jaas = format!("{}\n{}", header(&logins.jaas), logins.jaas);
     }
 
-    /// Java takes a URL too, and a second `=`.
+    /// Whether the value of the JAAS flag names this file.
     fn is_named(&self, flag_value: &str) -> bool {
-        let named = flag_value.trim_start_matches('=').trim_start_matches("file:").trim_start_matches('/');
+        let named = jaas_path(flag_value);
+        let named = named.to_str().unwrap_or_default().trim_start_matches('/');
         [self.path.as_str(), BITNAMI_PATH].iter().any(|path| path.trim_start_matches('/') == named)
     }
 }
 
-/// The first line of a generated file. With its checksum, an edit makes the file the user's.
+/// The first line of a generated file. If the checksum in it no longer matches, the user has edited the file.
 fn header(sections: &str) -> String {
     let checksum = STANDARD.encode(Sha256::digest(sections.as_bytes()));
     format!("// zkfast writes this file from the container's variables, until you edit it. {checksum}")

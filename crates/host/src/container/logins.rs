@@ -1,11 +1,13 @@
-//! The JAAS file and the first ACL that Bitnami's variables describe.
+//! Builds a JAAS file from the SASL variables of Bitnami's image. Their users also get the ACL of a new
+//! ensemble's root znode.
 
-use super::{remarks::Remarks, variables::SetVariables};
+use super::{
+    images::{CLIENT_SASL, QUORUM_SASL},
+    remarks::Remarks,
+    variables::SetVariables,
+};
 
-const CLIENT_SASL: &str = "ZOO_ENABLE_AUTH";
-const QUORUM_SASL: &str = "ZOO_ENABLE_QUORUM_AUTH";
-
-/// The words in a section before its options.
+/// The login module and its flag, which precede the options of a section.
 pub(super) const MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 
 /// SASL logins. The texts contain passwords.

@@ -1,8 +1,8 @@
-//! Turns each variable into assignments, as its row describes.
+//! Turns each container variable into assignments of keys, as the [`Meaning`] in its image's table describes.
 
 use super::{
     access::{self, Concern},
-    assignments::{Assignment, Carrier},
+    assignments::{Assignment, SettingForm},
     images::{Meaning, Vendor},
     remarks::Remarks,
     variables::{SetVariable, SetVariables},
@@ -22,7 +22,7 @@ pub(super) fn flags(environment: &Environment, variables: &SetVariables) -> Vec<
         // Confluent's image starts Java without zkServer.sh.
         let vendors = [Vendor::Official, Vendor::Bitnami];
         let flag = Assignment::flag(&source.to_string_lossy(), &vendors, name, value);
-        flags.push(Assignment { carrier: Carrier::JavaVariable, is_direct: true, ..flag });
+        flags.push(Assignment { form: SettingForm::JavaVariable, is_direct: true, ..flag });
     }
     flags
 }
@@ -37,8 +37,9 @@ pub(super) fn lines(variables: &SetVariables, remarks: &mut Remarks) -> Vec<Assi
             }
             continue;
         }
-        for text in texts(variable, remarks).iter().flat_map(|text| text.lines()) {
+        for text in config_lines(variable, remarks).iter().flat_map(|text| text.lines()) {
             let line = Assignment::line(variable, text);
+            // An invalid tuning value in another image's variable must not stop the start.
             let may_be_leftover = !line.belongs_to(Vendor::Official) || line.source == "ZOO_PORT";
             let is_tuning = line.concern() == Concern::Tuning && GuardedKey::resembling(&line.key).is_none();
             if may_be_leftover && is_tuning && is_refused(text) {
@@ -51,7 +52,7 @@ pub(super) fn lines(variables: &SetVariables, remarks: &mut Remarks) -> Vec<Assi
     lines
 }
 
-fn texts(variable: &SetVariable, remarks: &mut Remarks) -> Vec<String> {
+fn config_lines(variable: &SetVariable, remarks: &mut Remarks) -> Vec<String> {
     let SetVariable { name, value, row, .. } = variable;
     match row.meaning {
         Meaning::Key(key) => vec![format!("{key}={value}")],

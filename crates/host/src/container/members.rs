@@ -1,4 +1,5 @@
-//! The members of the ensemble, and this server's id.
+//! Reads the members of the ensemble and this server's id from a container's variables, such as `ZOO_SERVERS`
+//! and `ZOO_MY_ID`. Each of the three replaced images has its own syntax for them.
 
 use super::{
     assignments::Assignment,
@@ -41,6 +42,7 @@ fn parse(variable: &SetVariable) -> Option<Vec<String>> {
     let mut lines = Vec::new();
     let mut id = 0;
     for entry in entries(variable) {
+        // In Bitnami's syntax, an entry may end in `::ID`.
         let numbered =
             entry.rsplit_once("::").and_then(|(address, id)| Some((address, id.parse::<u32>().ok()?)));
         let address = numbered.map_or(entry, |(address, _)| address);
@@ -105,9 +107,9 @@ pub(super) fn id(
     server_count: usize,
     remarks: &mut Remarks,
 ) -> String {
-    // The id of a standalone server selects its only line, which the other images do not write.
-    let counts = |variable: &&SetVariable| server_count != 1 || variable.vendors == [Vendor::Official];
-    let named: Vec<_> = variables.meaning(Meaning::ServerId).filter(counts).collect();
+    // With a single server line, only the official image's id counts. The other images write no such line.
+    let applies = |variable: &&SetVariable| server_count != 1 || variable.vendors == [Vendor::Official];
+    let named: Vec<_> = variables.meaning(Meaning::ServerId).filter(applies).collect();
     let id = stored.or(named.first().map(|variable| &*variable.value)).unwrap_or("1");
     if server_count < 2 {
         return id.to_owned();

@@ -1,5 +1,6 @@
-//! Variables that no image reads, and that were meant to protect the server. They follow the rule for
-//! mistyped keys in [`guard`].
+//! Finds container variables that no image reads, but that resemble one that restricts access. They follow
+//! the rule for mistyped keys in [`guard`]: the protection is turned on if that can lock out no client, and
+//! otherwise the start is refused.
 
 use super::{
     access,
@@ -18,10 +19,10 @@ use zkfast_config::{
     settings::Settings,
 };
 
-pub(super) fn settle(variables: &SetVariables, set: &mut Assignments, remarks: &mut Remarks) {
+pub(super) fn check(variables: &SetVariables, merged: &mut Assignments, remarks: &mut Remarks) {
     let line = |one: &Assignment| Property { key: one.key.clone(), value: one.value.clone(), line: 0 };
-    let settings = Settings::new(None, &Vec::from_iter(set.iter().map(line)), &JavaFlags::default());
-    for (name, value) in variables.unknown() {
+    let settings = Settings::new(None, &Vec::from_iter(merged.iter().map(line)), &JavaFlags::default());
+    for (name, value) in &variables.unknown {
         let (key, hint) = match nearest_variable(name) {
             Some((known, Meaning::Key(key) | Meaning::Switch(key))) => {
                 (GuardedKey::named(key), format!("Write {known}"))
@@ -37,7 +38,7 @@ pub(super) fn settle(variables: &SetVariables, set: &mut Assignments, remarks: &
             }
             Some(_) => continue,
             None => {
-                let key = GuardedKey::resembling(name.split_once('_').map_or(name, |(_, key)| key));
+                let key = GuardedKey::resembling(without_prefix(name));
                 (key, format!("Set {} in ZOO_CFG_EXTRA", key.map_or("", |key| key.name)))
             }
         };
@@ -46,7 +47,7 @@ pub(super) fn settle(variables: &SetVariables, set: &mut Assignments, remarks: &
             Some(value) => {
                 let line = format!("{}={value}", key.name);
                 remarks.warn(format!("{line} is set, because {name} resembles its variable or key. {hint}."));
-                set.put(Assignment::line_from(name, &[], &line));
+                merged.put(Assignment::line_from(name, &[], &line));
             }
             None => refuse(name, &hint, remarks),
         }
@@ -59,10 +60,14 @@ fn refuse(name: &str, hint: &str, remarks: &mut Remarks) {
     ));
 }
 
+/// People mix up the prefixes `ZOO_` and `ZOOKEEPER_`, so names are compared without them.
+fn without_prefix(name: &str) -> &str {
+    name.split_once('_').map_or(name, |(_, rest)| rest)
+}
+
 /// The variable of an image that `name` was probably meant to be.
 fn nearest_variable(name: &str) -> Option<(&'static str, Meaning)> {
-    // People mix up the prefixes ZOO_ and ZOOKEEPER_.
-    let letters = |name: &str| keys::letters(name.split_once('_').map_or(name, |(_, rest)| rest));
+    let letters = |name: &str| keys::letters(without_prefix(name));
     let (own, rows) = (letters(name), Vendor::ALL.into_iter().flat_map(Vendor::rows));
     let near = rows.filter_map(|row| {
         let known = letters(row.name?);

@@ -1,13 +1,16 @@
-//! Translates the variables and volumes of the official, Bitnami's and Confluent's ZooKeeper images.
+//! zkfast's container image replaces three ZooKeeper images: the official one, Bitnami's and Confluent's.
+//! This module **translates** their variables and volumes into a `zoo.cfg` and Java flags. `translator.rs`
+//! has the steps.
 //!
-//! The tables in `images` have a row for each variable and default. Real Compose files mix the three images,
-//! so:
+//! The tables in `images` have a row for each variable and default. Real Compose files mix the variables of
+//! the three images, so:
 //!
 //! 1. The rows of all images apply. If two images disagree on members, data or access, the start is refused.
-//! 2. One image is chosen, for its defaults and its client port. Only its variables may lift a protection.
+//! 2. One image is **chosen**, for its defaults and its client port. Only its variables may lift a
+//!    protection.
 //! 3. The directories that have data are used, whichever image is chosen.
 //!
-//! The translation only reads. The entry point, the server and the tools each compute it, with the same
+//! The translation writes nothing. The entry point, the server and the tools each compute it, with the same
 //! result.
 
 pub(crate) mod access;

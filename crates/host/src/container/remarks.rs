@@ -1,4 +1,5 @@
-//! The messages of a translation. They name variables and keys, and never contain a password.
+//! The messages for the operator about a container's variables. They name variables and keys, and never
+//! contain a password.
 
 use std::fmt::Display;
 
@@ -26,6 +27,7 @@ impl Remarks {
         }
     }
 
+    /// Warns that `subject` has no effect.
     pub(super) fn ignore(&mut self, subject: impl Display, reason: impl Display) {
         self.warn(format!("{subject} is ignored: {reason}."));
     }
@@ -34,6 +36,7 @@ impl Remarks {
         self.refusals.push(text);
     }
 
+    /// Refuses the start, because two variables contradict each other.
     pub(super) fn disagree(&mut self, one: impl Display, other: impl Display, subject: &str) {
         self.refuse(format!("{one} and {other} disagree on {subject}. Remove the one that does not apply."));
     }

@@ -1,5 +1,5 @@
-//! The files from which Bitnami's and Confluent's images generate `zoo.cfg`. Users mount their own copy to
-//! add keys that have no variable.
+//! Reads the templates from which Bitnami's and Confluent's images generate `zoo.cfg`. Users mount their own
+//! copy to add keys that have no variable. zkfast uses the plain lines, and reports those that need Jinja.
 
 use super::{
     access::{self, Concern},

@@ -1,4 +1,5 @@
-//! The steps of a translation, in order.
+//! Translates a container's variables and volumes into a configuration. [`translate`] runs the steps in
+//! order, and the other files of this module implement them.
 
 use super::{
     admin_server,
@@ -30,37 +31,37 @@ pub(super) fn translate(environment: &Environment, files: &ContainerFiles) -> Tr
     let jaas_file = JaasFile::find(format!("{conf_dir}/zoo_jaas.conf"), files);
     let existing = files.read(&file).ok().map(|bytes| ExistingFile::new(&file, &bytes));
     // These remarks matter only if `zoo.cfg` comes from the variables.
-    let mut on_lines = Remarks::default();
+    let mut line_remarks = Remarks::default();
 
     // Apply the rows of all images. A line overrides a flag.
     let mut all: Vec<_> = jaas_file.flag(&logins).into_iter().collect();
     all.extend(meanings::flags(environment, &variables));
     let flags = Assignments::merge(&all, &choice, &mut Remarks::default());
-    all.extend(templates::lines(&choice.candidates, files, &mut on_lines));
-    all.extend(members::lines(&variables, choice.vendor, &mut on_lines));
+    all.extend(templates::lines(&choice.candidates, files, &mut line_remarks));
+    all.extend(members::lines(&variables, choice.vendor, &mut line_remarks));
     all.extend(meanings::lines(&variables, &mut remarks));
-    let mut set = Assignments::merge(&all, &choice, &mut remarks);
+    let mut merged = Assignments::merge(&all, &choice, &mut remarks);
 
     // Decide what no variable has set.
     let search = VolumeSearch { environment, files, choice: &choice };
-    search.settle(&mut set, &mut on_lines);
-    let directories = directories(&search, &set, existing.as_ref(), &mut remarks);
-    add_default_server(&mut set, &variables, choice.vendor);
-    let server_count = existing.as_ref().map_or(set.servers().count(), ExistingFile::server_count);
+    search.set_directories(&mut merged, &mut line_remarks);
+    let directories = directories(&search, &merged, existing.as_ref(), &mut remarks);
+    add_default_server(&mut merged, &variables, choice.vendor);
+    let server_count = existing.as_ref().map_or(merged.servers().count(), ExistingFile::server_count);
     let server_id =
         members::id(&variables, stored_id(files, &directories).as_deref(), server_count, &mut remarks);
-    client_port::settle(&mut set, &all, &variables, choice.vendor, &server_id, &mut on_lines);
-    add_feature_defaults(&mut set, &variables);
-    admin_server::settle(&mut set, &choice, &mut on_lines);
-    add_defaults(&mut set, choice.vendor);
-    misspelt::settle(&variables, &mut set, &mut on_lines);
+    client_port::configure(&mut merged, &all, &variables, choice.vendor, &server_id, &mut line_remarks);
+    add_feature_defaults(&mut merged, &variables);
+    admin_server::configure(&mut merged, &choice, &mut line_remarks);
+    add_defaults(&mut merged, choice.vendor);
+    misspelt::check(&variables, &mut merged, &mut line_remarks);
 
-    let other_file = existing.as_ref().filter(|file| !file.was_written_from(&set));
+    let other_file = existing.as_ref().filter(|file| !file.was_written_from(&merged));
     match other_file {
-        Some(file) => file.replace_lines(&mut set, &flags, choice.vendor, &mut remarks),
-        None => remarks.append(on_lines),
+        Some(file) => file.replace_lines(&mut merged, &flags, choice.vendor, &mut remarks),
+        None => remarks.append(line_remarks),
     }
-    jaas_file.settle(&mut logins, &mut set, &choice, other_file.is_some(), &mut remarks);
+    jaas_file.choose(&mut logins, &mut merged, &choice, other_file.is_some(), &mut remarks);
     Translation {
         remarks,
         file: file.into(),
@@ -71,20 +72,20 @@ pub(super) fn translate(environment: &Environment, files: &ContainerFiles) -> Tr
         logins,
         is_jaas_file_mounted: jaas_file.is_from_user(),
         jaas_file: jaas_file.path.into(),
-        set,
+        merged,
         flag_variables: variables.meaning(Meaning::Flags).map(|variable| variable.name.clone()).collect(),
     }
 }
 
-/// The directories to prepare. The entry point changes their owner, so a path from a user's own line of
-/// `zoo.cfg`, which may be `/tmp`, counts only if it is in the volume of an image.
+/// The directories that the entry point creates and chowns. A path from the user's own line of `zoo.cfg` may
+/// be `/tmp`, so it counts only if it is in the volume of an image.
 fn directories(
     search: &VolumeSearch,
-    set: &Assignments,
+    merged: &Assignments,
     existing: Option<&ExistingFile>,
     remarks: &mut Remarks,
 ) -> ServerDirectories {
-    let [data, logs] = [DATA, LOGS].map(|key| set.get(key).expect("the search sets both directories"));
+    let [data, logs] = [DATA, LOGS].map(|key| merged.get(key).expect("the search sets both directories"));
     let used_data = existing.and_then(|file| file.get(DATA)).unwrap_or(&data.value);
     let used_logs = existing.map_or(&*logs.value, |file| file.get(LOGS).unwrap_or(used_data));
     search.check_persistence(used_data, used_logs, remarks);
@@ -96,15 +97,15 @@ fn directories(
     let prepared = |used: &str, line: &Assignment, variable: &str| {
         let is_from_variable = used == line.value && !line.is_direct && used.is_ascii();
         let named = search.environment.path(variable);
-        match is_from_variable || volumes::owner(used).is_some() {
+        match is_from_variable || volumes::image_owner(used).is_some() {
             true => used.into(),
-            false => named.unwrap_or_else(|| volumes::place(Vendor::Official, &line.key).into()),
+            false => named.unwrap_or_else(|| volumes::default_dir(Vendor::Official, &line.key).into()),
         }
     };
     ServerDirectories {
         data: prepared(used_data, data, "ZOO_DATA_DIR"),
         logs: prepared(used_logs, logs, "ZOO_DATA_LOG_DIR"),
-        image_owner: volumes::owner(used_data),
+        image_owner: volumes::image_owner(used_data),
         is_empty: !search.files.has_data(used_data),
     }
 }
@@ -115,33 +116,30 @@ fn stored_id(files: &ContainerFiles, directories: &ServerDirectories) -> Option<
 }
 
 /// Without a list of members, the official image writes a line for one server.
-fn add_default_server(set: &mut Assignments, variables: &SetVariables, chosen: Vendor) {
-    let has_list = variables.get("ZOO_SERVERS").is_some_and(|list| list.vendors == [Vendor::Official])
-        || set.servers().any(|line| !line.is_direct);
+fn add_default_server(merged: &mut Assignments, variables: &SetVariables, chosen: Vendor) {
+    let has_list = variables.has_official_server_list() || merged.servers().any(|line| !line.is_direct);
     let needs_line =
-        set.get("standaloneEnabled").is_some_and(|line| line.value.eq_ignore_ascii_case("false"));
+        merged.get("standaloneEnabled").is_some_and(|line| line.value.eq_ignore_ascii_case("false"));
     if !has_list && (chosen == Vendor::Official || needs_line) {
-        let address = Vendor::Official.default("server.1").expect("the table has the line");
-        set.put_if_unset(Assignment::default(Vendor::Official, "server.1", address));
+        merged.put_if_unset(Assignment::from_table(Vendor::Official, "server.1"));
     }
 }
 
 /// The defaults of a feature apply whenever its variable is on.
-fn add_feature_defaults(set: &mut Assignments, variables: &SetVariables) {
+fn add_feature_defaults(merged: &mut Assignments, variables: &SetVariables) {
     for row in Vendor::ALL.into_iter().flat_map(Vendor::rows) {
         let feature = row.feature.filter(|name| variables.is_on(name)).and_then(|name| variables.get(name));
         if let (Some(feature), Some((key, value))) = (feature, row.default_line()) {
-            set.put_if_unset(Assignment::line(feature, &format!("{key}={value}")));
+            merged.put_if_unset(Assignment::line(feature, &format!("{key}={value}")));
         }
     }
 }
 
-fn add_defaults(set: &mut Assignments, chosen: Vendor) {
-    let number = |key| set.get(key).and_then(|line| line.value.parse::<u32>().ok());
+fn add_defaults(merged: &mut Assignments, chosen: Vendor) {
+    let number = |key| merged.get(key).and_then(|line| line.value.parse::<u32>().ok());
     let timeout_ms_min = number("minSessionTimeout").or(number("tickTime").map(|ms| ms.saturating_mul(2)));
-    for (key, value) in
-        chosen.rows().iter().filter(|row| row.feature.is_none()).filter_map(|row| row.default_line())
-    {
+    let rows = chosen.rows().iter().filter(|row| row.feature.is_none());
+    for (key, value) in rows.filter_map(|row| row.default_line()) {
         let applies = match key {
             // An earlier step has decided whether these are set.
             "clientPort" | "server.1" => false,
@@ -150,7 +148,7 @@ fn add_defaults(set: &mut Assignments, chosen: Vendor) {
             _ => true,
         };
         if applies {
-            set.put_if_unset(Assignment::default(chosen, key, value));
+            merged.put_if_unset(Assignment::default(chosen, key, value));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Finds the row of each variable that the user has set.
+//! Finds the container variables that the user has set, and the row for each in the tables of `images`. With
+//! `NAME_FILE`, the value of `NAME` is read from a file.
 
 use super::{
     access,
@@ -34,8 +35,8 @@ impl SetVariable {
 pub(super) struct SetVariables {
     /// In the order in which they apply.
     known: Vec<SetVariable>,
-    /// The names and values of those that look like an image's, and that no image reads.
-    unknown: Vec<(String, String)>,
+    /// The names and values of the variables that begin with `ZOO_` or `ZOOKEEPER_`, and that no image reads.
+    pub(super) unknown: Vec<(String, String)>,
 }
 
 impl SetVariables {
@@ -89,10 +90,7 @@ impl SetVariables {
         self.known.iter()
     }
 
-    pub(super) fn unknown(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.unknown.iter().map(|(name, value)| (&**name, &**value))
-    }
-
+    /// The variables whose rows have this meaning.
     pub(super) fn meaning(&self, meaning: Meaning) -> impl Iterator<Item = &SetVariable> {
         self.iter().filter(move |variable| variable.row.meaning == meaning)
     }
@@ -106,19 +104,24 @@ impl SetVariables {
         self.get(name).and_then(SetVariable::switch) == Some(true)
     }
 
+    /// Whether `ZOO_SERVERS` is set in the official image's syntax.
+    pub(super) fn has_official_server_list(&self) -> bool {
+        self.get("ZOO_SERVERS").is_some_and(|list| list.vendors == [Vendor::Official])
+    }
+
     /// A variable that only this image reads.
     pub(super) fn only_of(&self, vendor: Vendor) -> Option<&SetVariable> {
-        let is_telling = |variable: &&SetVariable| match variable.row.meaning {
+        let identifies_image = |variable: &&SetVariable| match variable.row.meaning {
             // People set these for any image.
             Meaning::LogLevel | Meaning::Ignored(_) | Meaning::Untranslated => false,
             // The entry point exports ZOO_DATA_DIR, and the server must make the same choice.
             _ => variable.name != "ZOO_DATA_DIR",
         };
-        self.iter().filter(is_telling).find(|variable| variable.vendors == [vendor])
+        self.iter().filter(identifies_image).find(|variable| variable.vendors == [vendor])
     }
 }
 
-/// The rows for the variable `name`, each after its position among all rows and its image.
+/// The rows for the variable `name`: the position of each among all rows, its image, and the row.
 fn rows_of(name: &str) -> impl Iterator<Item = (usize, Vendor, &'static VariableRow)> {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(|byte| *byte != b'_')

@@ -1,5 +1,6 @@
-//! Chooses the data and log directories. Existing files decide, so no variable makes a server start empty
-//! beside its data. The chosen image matters only for a new server.
+//! Chooses a container's data and log directories among those of the three replaced images. Existing files
+//! decide, so no variable makes a server start empty beside its data. The chosen image (see `choice.rs`)
+//! matters only for a new server.
 
 use super::{
     assignments::{Assignment, Assignments},
@@ -19,17 +20,14 @@ const BITNAMI_ROOT: &str = "/bitnami";
 const CONFLUENT_ROOT: &str = "/var/lib/zookeeper";
 
 /// The user and group of the other image whose volume contains `dir`.
-pub(super) fn owner(dir: &str) -> Option<(u32, u32)> {
+pub(super) fn image_owner(dir: &str) -> Option<(u32, u32)> {
     let owners = [(BITNAMI_ROOT, (1001, 0)), (CONFLUENT_ROOT, (1000, 1000))];
     owners.into_iter().find(|(root, _)| Path::new(dir).starts_with(root)).map(|(_, owner)| owner)
 }
 
-pub(super) fn place(vendor: Vendor, key: &str) -> &'static str {
+/// The image's default for `dataDir` or `dataLogDir`.
+pub(super) fn default_dir(vendor: Vendor, key: &str) -> &'static str {
     vendor.default(key).expect("each table has both directories")
-}
-
-fn default(vendor: Vendor, key: &str) -> Assignment {
-    Assignment::default(vendor, key, place(vendor, key))
 }
 
 fn is_same(one: &str, other: &str) -> bool {
@@ -43,10 +41,10 @@ pub(super) struct VolumeSearch<'a> {
 }
 
 impl VolumeSearch<'_> {
-    /// Sets both directories.
-    pub(super) fn settle(&self, set: &mut Assignments, remarks: &mut Remarks) {
-        let data = set.get(DATA).cloned().unwrap_or_else(|| default(self.data_vendor(remarks), DATA));
-        let logs = self.logs(&data, set.get(LOGS), remarks);
+    pub(super) fn set_directories(&self, merged: &mut Assignments, remarks: &mut Remarks) {
+        let default = || Assignment::from_table(self.data_vendor(remarks), DATA);
+        let data = merged.get(DATA).cloned().unwrap_or_else(default);
+        let logs = self.logs(&data, merged.get(LOGS), remarks);
         if let Some(old) = self.data_left_behind(&data.value, &logs.value) {
             let Assignment { value, source, .. } = &data;
             let fix = match data.vendors[..] {
@@ -57,22 +55,22 @@ impl VolumeSearch<'_> {
                 "the server would start empty in {value}, although {old} has data. {fix}, or unmount {old}."
             ));
         }
-        if owner(&data.value).is_some() {
+        if image_owner(&data.value).is_some() {
             self.check_log(&data.value, &logs.value, remarks);
         }
-        set.put(data);
-        set.put(logs);
+        merged.put(data);
+        merged.put(logs);
     }
 
     /// The image whose data directory is used if no variable names one.
     fn data_vendor(&self, remarks: &mut Remarks) -> Vendor {
-        let has_data = |vendor: &Vendor| self.files.has_data(place(*vendor, DATA));
+        let has_data = |vendor: &Vendor| self.files.has_data(default_dir(*vendor, DATA));
         let used: Vec<_> = Vendor::ALL.into_iter().filter(has_data).collect();
         match used[..] {
             [] => {
                 // Apache 3.4 has no snapshot until its first log is long.
                 let with_logs =
-                    Vendor::ALL.into_iter().find(|vendor| self.files.has_logs(place(*vendor, LOGS)));
+                    Vendor::ALL.into_iter().find(|vendor| self.files.has_logs(default_dir(*vendor, LOGS)));
                 let mut preferred = self.choice.candidates.iter().copied().chain(Vendor::ALL);
                 return with_logs
                     .or_else(|| preferred.find(|vendor| self.is_mounted(*vendor)))
@@ -81,11 +79,11 @@ impl VolumeSearch<'_> {
             [_] => {}
             // Version 0.2.0 used /data whatever else was mounted, so that directory has the newest data.
             [Official, other, ..] => {
-                let other = place(other, DATA);
+                let other = default_dir(other, DATA);
                 remarks.warn(format!("using the data in /data. To use {other}, set ZOO_DATA_DIR={other}."));
             }
             [one, other, ..] => {
-                let (one, other) = (place(one, DATA), place(other, DATA));
+                let (one, other) = (default_dir(one, DATA), default_dir(other, DATA));
                 remarks.refuse(format!("both {one} and {other} have data. Set ZOO_DATA_DIR to one of them."));
             }
         }
@@ -93,7 +91,7 @@ impl VolumeSearch<'_> {
     }
 
     fn is_mounted(&self, vendor: Vendor) -> bool {
-        let (files, dir) = (self.files, place(vendor, DATA));
+        let (files, dir) = (self.files, default_dir(vendor, DATA));
         let is_candidate = self.choice.candidates.contains(&vendor);
         let has_volume = match vendor {
             Official => files.is_persistent(dir),
@@ -115,52 +113,54 @@ impl VolumeSearch<'_> {
         logs
     }
 
+    /// The directories that may have the log for `data`, the most likely first. `named` is an explicit
+    /// `dataLogDir`.
     fn possible_logs(&self, data: &Assignment, named: Option<&Assignment>) -> Vec<Assignment> {
         let files = self.files;
-        let layout = Vendor::ALL.into_iter().find(|vendor| is_same(place(*vendor, DATA), &data.value));
+        let layout = Vendor::ALL.into_iter().find(|vendor| is_same(default_dir(*vendor, DATA), &data.value));
         let in_data = Assignment { key: LOGS.to_owned(), ..data.clone() }.with_value(data.value.clone());
-        let official = default(Official, LOGS);
+        let official = Assignment::from_table(Official, LOGS);
         let mut possible: Vec<_> = named.into_iter().cloned().collect();
-        // The preset ZOO_DATA_LOG_DIR=/datalog may also be the user's own setting. Bitnami's chart empties
-        // it.
+        // Our Dockerfile sets ZOO_DATA_LOG_DIR=/datalog, but the user may have set the same value on purpose.
+        // Bitnami's Helm chart sets it to an empty value.
         let is_preset = named.is_none() && self.environment.get("ZOO_DATA_LOG_DIR").is_some();
-        let serves_other_data = layout != Some(Official) && files.has_data(place(Official, DATA));
+        let datalog_has_other_owner = layout != Some(Official) && files.has_data(default_dir(Official, DATA));
         let is_meant = match layout {
             None | Some(Official) => true,
-            Some(_) if serves_other_data => false,
+            Some(_) if datalog_has_other_owner => false,
             Some(_) => files.is_persistent(&official.value) || data.vendors == [self.choice.vendor],
         };
         if is_preset && is_meant {
             possible.push(official.clone());
         }
         if layout == Some(Confluent) {
-            let own = default(Confluent, LOGS);
+            let own = Assignment::from_table(Confluent, LOGS);
             // If only the data directory is mounted, a new log goes there, so that it outlives the container.
-            possible.push(own.clone().with_value(format!("{}/log", place(Confluent, DATA))));
+            possible.push(own.clone().with_value(format!("{}/log", default_dir(Confluent, DATA))));
             if files.is_dir(&own.value) || files.is_mount_point(CONFLUENT_ROOT) {
                 let is_named = named.is_some_and(|named| named.belongs_to(self.choice.vendor));
                 possible.insert(usize::from(is_named), own);
             }
         }
         possible.push(in_data);
-        if !serves_other_data {
+        if !datalog_has_other_owner {
             possible.push(official);
         }
         possible
     }
 
-    /// A directory with data, if the server would not find any in `data` and `logs`.
+    /// Another directory that has data, if the server would start empty in `data` and `logs`.
     pub(super) fn data_left_behind(&self, data: &str, logs: &str) -> Option<String> {
         if self.files.has_snapshots(data) {
             return None;
         }
-        // Users of the official image alone move its directories on purpose.
-        let is_official_alone = self.choice.candidates == [Official] && owner(data).is_none();
+        // A user of only the official image who sets other directories does that on purpose.
+        let is_official_alone = self.choice.candidates == [Official] && image_owner(data).is_none();
         let counts = |vendor: &Vendor| *vendor != Official || !is_official_alone;
         let known = Vendor::ALL
             .into_iter()
             .filter(counts)
-            .flat_map(|vendor| [DATA, LOGS].map(|key| place(vendor, key)));
+            .flat_map(|vendor| [DATA, LOGS].map(|key| default_dir(vendor, key)));
         // No image reads this variable, but start scripts of other charts do.
         let named = self.environment.get("ZOOKEEPER_DATA_DIR").and_then(|dir| dir.to_str());
         let is_used = |dir: &str| is_same(dir, data) || is_same(dir, logs);
@@ -169,7 +169,8 @@ impl VolumeSearch<'_> {
         known.chain(["/bitnami/zookeeper", CONFLUENT_ROOT]).chain(named).find(is_left).map(str::to_owned)
     }
 
-    /// The other images keep their log in an anonymous volume unless the user mounts one.
+    /// Reports snapshots without a log. Bitnami's and Confluent's images keep their log in an anonymous
+    /// volume, unless the user mounts one.
     fn check_log(&self, data: &str, logs: &str, remarks: &mut Remarks) {
         if !self.files.has_snapshots(data) || self.files.has_logs(logs) {
             return;
@@ -180,7 +181,8 @@ impl VolumeSearch<'_> {
                  and mount it."
             ));
         } else {
-            let usual = if is_same(data, place(Confluent, DATA)) { place(Confluent, LOGS) } else { logs };
+            let usual =
+                if is_same(data, default_dir(Confluent, DATA)) { default_dir(Confluent, LOGS) } else { logs };
             remarks.refuse(format!(
                 "{data} has snapshots, but no transaction log was found. All writes since the last snapshot \
                  would be lost, which may be all data. Mount the old log volume at {usual}. To accept the \

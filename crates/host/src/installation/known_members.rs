@@ -1,5 +1,6 @@
-//! Finds the members for a start or a command, also when the configuration files are older than the last
-//! reconfiguration.
+//! Determines the ensemble's members for a start or a command. The sources are the configuration files, the
+//! file `memberLines` in the data directory, and the last reconfig in the log. The configuration files can be
+//! older than the other two. Zab's `Config::settle_members` chooses among them.
 
 use crate::{
     status::cluster::Target,
@@ -8,14 +9,14 @@ use crate::{
 use rustls::ClientConfig;
 use std::{path::Path, sync::Arc, time::Duration};
 use zkfast_client::{Client, ClientOptions, ConnectString, ServerAddress, SessionOptions};
-use zkfast_config::{EnsembleSettings, StartError, ensemble::files::MemberFiles};
+use zkfast_config::{Config, EnsembleSettings, StartError, ensemble::files::MemberFiles};
 use zkfast_storage::{
     DataDirs,
     epochs::{self, EpochFile},
     member_lines, member_mark, proven,
 };
 use zkfast_wire::{Ensemble, Epoch, Zxid, ensemble::HostPort};
-use zkfast_zab::{Config, ConflictingMembers, MembersOnDisk, share_a_server};
+use zkfast_zab::{ConflictingMembers, MembersOnDisk, share_a_server};
 
 /// How long a server has to accept a session, and to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,30 +25,28 @@ const IF_STANDALONE: &str = "If it is to be standalone, and no client of the ens
 
 /// The members that the server of `cfg` would start with, if its data has others than its configuration
 /// files. That happens when it could not write the files, or they were restored. TLS ports are left out.
-pub fn stored_if_newer(cfg: &zkfast_config::Config) -> Option<Ensemble> {
-    let settled = settle(cfg).ok()??;
+pub fn stored_if_newer(cfg: &Config) -> Option<Ensemble> {
+    let settled = choose_without_log(cfg).ok()??;
     differs_from_files(cfg, &settled).then(|| settled.without_secure_ports())
 }
 
 /// Whether `settled` has other members than the configuration files, apart from TLS ports.
-pub fn differs_from_files(cfg: &zkfast_config::Config, settled: &Ensemble) -> bool {
+pub fn differs_from_files(cfg: &Config, settled: &Ensemble) -> bool {
     settled.without_secure_ports().members != cfg.ensemble.without_secure_ports().members
 }
 
-/// The members that the server of `cfg` would start with. See [`with_secure_ports`] for `logged`.
-pub fn at_start(cfg: &zkfast_config::Config, logged: Option<&Ensemble>) -> Ensemble {
-    let settled = settle(cfg).ok().flatten();
+/// The members that the server of `cfg` would start with, including their TLS ports. `logged` is the
+/// configuration in the tree, if it is known.
+pub fn at_start(cfg: &Config, logged: Option<&Ensemble>) -> Ensemble {
+    let settled = choose_without_log(cfg).ok().flatten();
     let settled = with_secure_ports(cfg, settled.as_ref().unwrap_or(&cfg.ensemble), logged);
     if settled.members == cfg.ensemble.members { cfg.ensemble.clone() } else { settled }
 }
 
 /// Restores the TLS ports, which `memberLines` omits. They come from the configuration files, or from
 /// `logged`, the configuration in the tree, if that is a newer reconfig.
-pub fn with_secure_ports(
-    cfg: &zkfast_config::Config,
-    stored: &Ensemble,
-    logged: Option<&Ensemble>,
-) -> Ensemble {
+pub fn with_secure_ports(cfg: &Config, stored: &Ensemble, logged: Option<&Ensemble>) -> Ensemble {
+    // A version at the start of an epoch comes from an election, and not from a reconfig.
     let is_newer = |version| version > cfg.ensemble.version && Zxid(version).counter() != 0;
     let reconfig = logged.filter(|logged| cfg.member.reconfig_enabled && is_newer(logged.version));
     stored.with_secure_ports_of(reconfig.into_iter().chain([&cfg.ensemble]))
@@ -56,7 +55,7 @@ pub fn with_secure_ports(
 /// The members with which a server starts.
 pub struct SettledMembers {
     /// Zab's settings, with those members.
-    pub config: Config,
+    pub config: zkfast_zab::Config,
     /// The last configuration in the log, if it is newer than those members.
     pub logged: Option<Ensemble>,
 }
@@ -66,15 +65,15 @@ pub struct SettledMembers {
 /// # Errors
 /// The `server` lines conflict with the data.
 pub fn settle_with_log(
-    cfg: &zkfast_config::Config,
+    cfg: &Config,
     settings: &EnsembleSettings,
     directory: &Path,
     logged: Option<&Ensemble>,
 ) -> Result<SettledMembers, StartError> {
-    let mut config = Config {
+    let mut config = zkfast_zab::Config {
         keys: settings.keys.protocol.clone(),
         is_reconfig_enabled: settings.keys.reconfig_enabled,
-        ..Config::new(settings.me, settings.ensemble.clone())
+        ..zkfast_zab::Config::new(settings.me, settings.ensemble.clone())
     };
     let next = cfg.file.as_deref().and_then(|file| MemberFiles::new(file, settings.me).read_next());
     let newer = config.settle_members(MembersOnDisk {
@@ -95,7 +94,7 @@ pub fn settle_with_log(
 }
 
 /// Chooses the members as startup does, but without reading the log.
-fn settle(cfg: &zkfast_config::Config) -> Result<Option<Ensemble>, StartError> {
+fn choose_without_log(cfg: &Config) -> Result<Option<Ensemble>, StartError> {
     check_standalone(cfg)?;
     let Some(me) = cfg.server_id.filter(|_| cfg.is_distributed()) else {
         return Ok(None);
@@ -107,14 +106,15 @@ fn settle(cfg: &zkfast_config::Config) -> Result<Option<Ensemble>, StartError> {
         ..MembersOnDisk::default()
     };
     let is_reconfig_enabled = cfg.member.reconfig_enabled;
-    let mut config = Config { is_reconfig_enabled, ..Config::new(me, cfg.ensemble.clone()) };
+    let mut config =
+        zkfast_zab::Config { is_reconfig_enabled, ..zkfast_zab::Config::new(me, cfg.ensemble.clone()) };
     config.settle_members(disk).map_err(|found| conflict(cfg, &found))?;
     Ok(Some(config.ensemble))
 }
 
 /// The members of a restored backup, if this server belongs to the backup's ensemble and has no newer ones. A server of another
 /// ensemble must never contact them.
-fn restored_members(cfg: &zkfast_config::Config, directory: &Path) -> Option<Ensemble> {
+fn restored_members(cfg: &Config, directory: &Path) -> Option<Ensemble> {
     let restored = member_lines::read_restored(directory).filter(|_| cfg.member.reconfig_enabled)?;
     let stored = member_lines::read(directory);
     let own = || stored.iter().chain([&cfg.ensemble]);
@@ -123,7 +123,7 @@ fn restored_members(cfg: &zkfast_config::Config, directory: &Path) -> Option<Ens
 }
 
 /// At a member's first start after a restore: stores the backup's members as its own, or drops them.
-pub fn finish_restore(cfg: &zkfast_config::Config, directory: &Path) -> Result<(), StartError> {
+pub fn finish_restore(cfg: &Config, directory: &Path) -> Result<(), StartError> {
     let Some(of_backup) = member_lines::read_restored(directory) else { return Ok(()) };
     let failed = |error| {
         StartError::new(
@@ -148,26 +148,27 @@ fn describe(members: &Ensemble) -> String {
     format!("a reconfig in this server's data has made other members: {}", one_line(members))
 }
 
-pub(crate) fn removal(cfg: &zkfast_config::Config) -> String {
+/// The shell command that deletes `memberLines`.
+pub(crate) fn removal_command(cfg: &Config) -> String {
     let file = DataDirs::new(&cfg.data_dir, None).snapshots.join(member_lines::NAME);
     format!("rm -f {}", shell_word(&file.display().to_string()))
 }
 
 /// The startup error for `server` lines that conflict with the membership in the data directory.
-fn conflict(cfg: &zkfast_config::Config, ConflictingMembers(members): &ConflictingMembers) -> StartError {
+fn conflict(cfg: &Config, ConflictingMembers(members): &ConflictingMembers) -> StartError {
     StartError::configuration(
         format!("by its server lines this server could elect a second leader, for {}", describe(members)),
         format!(
             "Give it those lines, and reconfigEnabled=true. If the other servers are lost for good, run zkfast members recover. If the \
              data is a copy for another ensemble, start once with reconfigEnabled=false, after: {}",
-            removal(cfg)
+            removal_command(cfg)
         ),
     )
 }
 
 /// Refuses a member's directory under a standalone configuration, such as a package's first `zoo.cfg`. The
 /// server would acknowledge writes that its ensemble lacks.
-pub fn check_standalone(cfg: &zkfast_config::Config) -> Result<(), StartError> {
+pub fn check_standalone(cfg: &Config) -> Result<(), StartError> {
     let directory = DataDirs::new(&cfg.data_dir, None).snapshots;
     let stored = match member_lines::read(&directory) {
         _ if cfg.is_distributed() => return Ok(()),
@@ -176,7 +177,8 @@ pub fn check_standalone(cfg: &zkfast_config::Config) -> Result<(), StartError> {
         Some(stored) => stored,
     };
     let reason = if Zxid(stored.version).counter() != 0 {
-        // Even its own line is no sign of intent: it may have had that line before the ensemble grew.
+        // The members come from a reconfig. This server's own line does not show that standalone is intended,
+        // because the line may date from before the ensemble grew.
         describe(&stored)
     } else if member_mark::is_original(&directory) && !share_a_server(&stored, &cfg.ensemble) {
         format!("{} has the data of a member of an ensemble: {}", directory.display(), one_line(&stored))
@@ -185,12 +187,13 @@ pub fn check_standalone(cfg: &zkfast_config::Config) -> Result<(), StartError> {
     };
     Err(StartError::configuration(
         format!("this server is configured as standalone, but {reason}"),
-        format!("Give it those lines. {IF_STANDALONE} {}", removal(cfg)),
+        format!("Give it those lines. {IF_STANDALONE} {}", removal_command(cfg)),
     ))
 }
 
-/// The same for a directory that only Apache has used. Only a member has both `myid` and an epoch.
-fn check_apaches_member(cfg: &zkfast_config::Config, directory: &Path) -> Result<(), StartError> {
+/// Like [`check_standalone`], for a directory that only Apache has used. Only a member has both `myid` and an
+/// epoch.
+fn check_apaches_member(cfg: &Config, directory: &Path) -> Result<(), StartError> {
     let has_epoch = epochs::read(directory, EpochFile::Current).is_ok_and(|epoch| epoch > Some(Epoch(0)));
     let my_id = cfg.data_dir.join("myid");
     let is_of_member = has_epoch && my_id.exists() && member_mark::is_original(directory);

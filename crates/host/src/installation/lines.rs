@@ -8,15 +8,9 @@ use zkfast_config::{
 };
 
 /// The lines of a configuration file, not validated: a command must work on a file that the server would refuse.
-pub struct Lines {
-    properties: Vec<Property>,
-}
+pub struct Lines(Vec<Property>);
 
 impl Lines {
-    /// Reads a file.
-    ///
-    /// # Errors
-    /// It cannot be read.
     pub fn read(file: &Path) -> Result<Self, StartError> {
         let unreadable = |why: String| {
             StartError::new(
@@ -27,12 +21,12 @@ impl Lines {
         let bytes = std::fs::read(file).map_err(|error| unreadable(error.to_string()))?;
         let properties = properties::parse(&bytes)
             .map_err(|malformed| unreadable(format!("line {} has a broken \\u escape", malformed.line)))?;
-        Ok(Self { properties })
+        Ok(Self(properties))
     }
 
     /// The value of `key`, `None` if it is missing or empty.
     pub fn get(&self, key: &str) -> Option<&str> {
-        let found = self.properties.iter().rev().find(|property| property.key == key)?;
+        let found = self.0.iter().rfind(|property| property.key == key)?;
         let value =
             if spaced_path::KEYS.contains(&key) { spaced_path::resolve(&found.value) } else { &found.value };
         Some(value).filter(|value| !value.is_empty())

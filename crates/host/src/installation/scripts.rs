@@ -43,7 +43,8 @@ impl Script {
         Self::named(env::args_os().next()?.as_ref())
     }
 
-    /// The verb that does the script's job; `None` if the script takes a verb itself.
+    /// The zkfast command that does the script's job. `None` for `zkServer.sh`, whose first argument is the
+    /// command.
     pub fn verb(self) -> Option<&'static str> {
         match self {
             Self::Server => None,
@@ -69,7 +70,8 @@ impl Installation {
         Self::find(Path::new(&env::args_os().next()?), env::var_os("PATH"))
     }
 
-    /// Looks beside the name that was called, then beside each link on the way to the program.
+    /// Looks for the installation beside the name that was called, and then beside each link on the way to
+    /// the program.
     fn find(called: &Path, search_path: Option<OsString>) -> Option<Self> {
         Script::named(called)?;
         let first = match called.parent().map(Path::as_os_str).is_none_or(OsStr::is_empty) {
@@ -81,10 +83,8 @@ impl Installation {
         let target = |link: &PathBuf| Some(link.parent()?.join(fs::read_link(link).ok()?));
         std::iter::successors(std::path::absolute(first).ok(), target).take(LINKS_MAX).find_map(|file| {
             let bin = file.parent()?.to_owned();
-            let conf = ["../conf", "../etc/zookeeper"]
-                .into_iter()
-                .map(|dir| bin.join(dir))
-                .find(|dir| dir.is_dir())?;
+            let candidates = ["../conf", "../etc/zookeeper"].map(|dir| bin.join(dir));
+            let conf = candidates.into_iter().find(|dir| dir.is_dir())?;
             Some(Self { bin, conf })
         })
     }
@@ -99,14 +99,15 @@ pub fn environment(config: &Path) -> Environment {
     container::with_image_flags(environment.with_files_beside(config))
 }
 
-/// The same for a server, which may run without a configuration file.
+/// Like [`environment`], for a server, which may run without a configuration file.
 pub fn server_environment(config: Option<&Path>) -> Environment {
     config.map_or_else(|| container::with_image_flags(Environment::of_process()), environment)
 }
 
 /// The flags of the server with this zoo.cfg, for a tool that does not need its JAAS file.
 pub fn server_flags(config: &Path) -> JavaFlags {
-    // The server may have this flag set in its own environment.
+    // The server may have the JAAS flag in its own environment, so its absence must not make the
+    // configuration invalid.
     JavaFlags::of(&environment(config)).assuming(JAAS_KEY, "")
 }
 

@@ -9,32 +9,26 @@ use rustix::net::{AddressFamily, SocketType, netdevice::name_to_index, socket};
 
 use socket2::{Domain, Protocol, Socket, Type};
 use zkfast_client::AddressPreference;
-use zkfast_config::{Config, StartError, keys::server::ListenKeys, limits, zoo_cfg};
+use zkfast_config::{Config, HttpAddress, StartError, keys::server::ListenKeys, limits, zoo_cfg};
 
-/// The address on which clients connect, at `port`.
-///
-/// # Errors
-/// A name that stands for no address, or two hosts that must be one and are not.
+/// The listen address of the plain client `port`. Fails if its host does not resolve, or if
+/// `clientPortAddress` and the server line name different addresses.
 pub fn of(keys: &ListenKeys, port: u16) -> Result<SocketAddr, StartError> {
-    by_names(keys, port, look_up)
+    resolve_with(keys, port, look_up)
 }
 
-fn by_names(
+fn resolve_with(
     keys: &ListenKeys,
     port: u16,
     look_up: impl Fn(&str, u16) -> Result<Vec<SocketAddr>, String>,
 ) -> Result<SocketAddr, StartError> {
     let Some(host) = keys.host.as_deref().filter(|host| !zoo_cfg::is_any(host)) else {
-        return Ok(any(keys, port));
+        return Ok(wildcard(keys, port));
     };
-    let refused = |what: String| {
-        StartError::new(
-            what,
-            "Write an address of this machine, or a name that it can resolve, as clientPortAddress.",
-        )
-    };
+    let fix = "Write an address of this machine, or a name that it can resolve, as clientPortAddress.";
+    let refused = |what: String| StartError::new(what, fix);
     let mut found = look_up(host, port).map_err(refused)?;
-    let Some(other) = &keys.host_too else { return Ok(preferred(keys, &found)) };
+    let Some(other) = &keys.alternate_host else { return Ok(preferred(keys, &found)) };
     // If a name has IPv4 and IPv6 addresses, use the one that both settings share, regardless of Java's preference.
     let others = look_up(other, port).map_err(refused)?;
     found.retain(|address| others.contains(address));
@@ -49,26 +43,25 @@ fn by_names(
     Ok(preferred(keys, &found))
 }
 
-/// The address on which `cfg` has clients speak TLS, at `port`.
-///
-/// # Errors
-/// A name that stands for no address.
+/// The listen address of the TLS client `port`.
 pub(crate) fn of_secure(cfg: &Config, port: u16) -> Result<SocketAddr, StartError> {
-    let Some(host) = &cfg.tls.host else { return Ok(any(&cfg.listen, port)) };
+    let Some(host) = &cfg.tls.host else { return Ok(wildcard(&cfg.listen, port)) };
     let fix = "Write an address of this machine, or a name that it can resolve, as secureClientPortAddress.";
     named(&cfg.listen, host, port).map_err(|what| StartError::new(what, fix))
 }
 
-/// The address to listen on for `host`.
-///
-/// # Errors
-/// Says why it stands for none.
+/// The listen address of an HTTP endpoint.
+pub(crate) fn of_http(keys: &ListenKeys, wanted: &HttpAddress) -> Result<SocketAddr, String> {
+    named(keys, wanted.host.as_deref().unwrap_or("127.0.0.1"), wanted.port)
+}
+
+/// The address to listen on for `host`, or the reason why it does not resolve.
 pub fn named(keys: &ListenKeys, host: &str, port: u16) -> Result<SocketAddr, String> {
-    if zoo_cfg::is_any(host) { Ok(any(keys, port)) } else { Ok(preferred(keys, &look_up(host, port)?)) }
+    if zoo_cfg::is_any(host) { Ok(wildcard(keys, port)) } else { Ok(preferred(keys, &look_up(host, port)?)) }
 }
 
 /// The wildcard address. As in Java, it includes IPv6 if the machine has IPv6 addresses.
-fn any(keys: &ListenKeys, port: u16) -> SocketAddr {
+fn wildcard(keys: &ListenKeys, port: u16) -> SocketAddr {
     let has_ipv6 = !keys.ipv4_only && TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
     let any = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
     SocketAddr::new(any, port)
@@ -80,7 +73,7 @@ fn preferred(keys: &ListenKeys, found: &[SocketAddr]) -> SocketAddr {
     *found.iter().min_by_key(|address| preference.rank(address.ip())).expect("a lookup returns an address")
 }
 
-/// Every address that `host` stands for, one at least.
+/// All addresses of `host`. The list is never empty.
 fn look_up(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
     let found = match (zoo_cfg::literal(host), with_zone(host, port)) {
         (Some(address), _) => Ok(vec![SocketAddr::new(address, port)]),
@@ -108,9 +101,6 @@ fn with_zone(host: &str, port: u16) -> Option<io::Result<SocketAddrV6>> {
 }
 
 /// Opens a listening socket. `backlog` is the length of the accept queue; a value below 1 selects this server's default.
-///
-/// # Errors
-/// The port is taken, or the address is not of this machine.
 pub fn listen(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     // Connections of the previous server process may linger in the kernel. SO_REUSEADDR does not let two servers listen on one
@@ -125,7 +115,7 @@ pub fn listen(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// Java's default of 50 loses connections in a reconnect storm; the kernel caps this at net.core.somaxconn.
+/// The `configured` backlog if it is positive, and otherwise [`limits::LISTEN_BACKLOG`].
 pub fn backlog(configured: i32) -> i32 {
     if configured > 0 { configured } else { limits::LISTEN_BACKLOG }
 }
@@ -136,15 +126,15 @@ mod tests {
     use std::path::Path;
     use zkfast_config::JavaFlags;
 
-    fn address(host: Option<&str>, too: Option<&str>, flags: &str) -> Result<SocketAddr, String> {
+    fn address(host: Option<&str>, alternate: Option<&str>, flags: &str) -> Result<SocketAddr, String> {
         let flags = JavaFlags::parse(flags, "");
         let mut cfg = Config::standalone(Path::new("/d"), 0, &flags).expect("defaults");
         cfg.listen.host = host.map(str::to_owned);
-        cfg.listen.host_too = too.map(str::to_owned);
+        cfg.listen.alternate_host = alternate.map(str::to_owned);
         of(&cfg.listen, 2181).map_err(|error| error.to_string())
     }
 
-    /// O9. Danger: a server listens where its clients do not look, or not at all.
+    /// O9. Danger: a server listens on another address than Apache would, or fails to start.
     #[test]
     fn hosts_are_read_as_java_reads_them() {
         let all = address(None, None, "").expect("all addresses");
@@ -171,15 +161,15 @@ mod tests {
     /// Danger: `clientPortAddress=::1` is refused beside a name of both families, or the server listens on the other one.
     #[test]
     fn dual_stack_name_resolves_to_the_configured_address() {
-        let book = |host: &str, port| match host {
+        let resolver = |host: &str, port| match host {
             "both" => Ok([look_up("127.0.0.1", port)?, look_up("::1", port)?].concat()),
             _ => look_up(host, port),
         };
         let mut cfg = Config::standalone(Path::new("/d"), 0, &JavaFlags::default()).expect("defaults");
         for (own, expected) in [("::1", Some("[::1]:1")), ("127.0.0.1", Some("127.0.0.1:1")), ("::2", None)] {
-            (cfg.listen.host, cfg.listen.host_too) = (Some("both".to_owned()), Some(own.to_owned()));
+            (cfg.listen.host, cfg.listen.alternate_host) = (Some("both".to_owned()), Some(own.to_owned()));
             assert_eq!(
-                by_names(&cfg.listen, 1, book).ok().map(|address| address.to_string()).as_deref(),
+                resolve_with(&cfg.listen, 1, resolver).ok().map(|address| address.to_string()).as_deref(),
                 expected
             );
         }

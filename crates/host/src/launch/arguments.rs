@@ -47,13 +47,11 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// The words that say the same, but for the configuration file and `--detached`.
+    /// These arguments as a command line, without the configuration file and `--detached`.
     pub fn options(&self) -> Vec<OsString> {
         let mut words: Vec<OsString> = Vec::new();
         let mut option = |name: &str, value: Option<OsString>| {
-            if let Some(value) = value {
-                words.extend([name.into(), value]);
-            }
+            words.extend(value.into_iter().flat_map(|value| [name.into(), value]));
         };
         option("--cores", self.cores.map(|cores| cores.to_string().into()));
         option("--data-dir", self.data_dir.clone().map(PathBuf::into_os_string));

@@ -5,8 +5,8 @@ use std::{
     sync::mpsc,
 };
 
-/// The server prints one line on standard output when it has loaded its data and bound its client ports, and
-/// another when it has bound all ports.
+/// The server prints `LOADED` on standard output when it has loaded its data and bound its client ports, and
+/// `STARTED` when it has bound all ports.
 pub(crate) const LOADED: &str = "LOADED";
 pub const STARTED: &str = "STARTED";
 
@@ -20,20 +20,21 @@ pub fn detach() {
     }
 }
 
-/// Tells `zkfast start` that the server has its data, and that it is up once `listening` has a message.
+/// Prints `LOADED` for `zkfast start`, and then `STARTED` once `listening` receives a message.
 pub fn announce(is_detached: bool, listening: Option<mpsc::Receiver<()>>) {
     let Some(listening) = listening.filter(|_| is_detached) else { return };
-    let say = |word: &str| {
+    let report = |word: &str| {
         // `start` shows the warnings that were logged so far. It may not be waiting any more.
         log::logger().flush();
         let _ = writeln!(io::stdout(), "{word}");
     };
     if listening.try_recv().is_ok() {
-        return say(STARTED);
+        return report(STARTED);
     }
-    say(LOADED);
-    // The main thread must be free for signals meanwhile. Without a thread `start` says that the server is still starting.
+    report(LOADED);
+    // The main thread must stay free to handle signals. If the thread cannot be spawned, `start` reports that
+    // the server is still starting.
     let _ = std::thread::Builder::new()
         .name("announce".to_owned())
-        .spawn(move || listening.recv().map(|()| say(STARTED)));
+        .spawn(move || listening.recv().map(|()| report(STARTED)));
 }

@@ -1,5 +1,5 @@
-//! Creates and locks the data directories, and has the settings and the refusals with which a start reads
-//! them.
+//! Creates and locks the data directories for a start, and derives the options of recovery, snapshots and the
+//! tree from the configuration.
 
 use std::{
     fmt,
@@ -21,7 +21,7 @@ use zkfast_tree::{TreeConfig, acl::AclRules};
 /// The hint for an error whose message already states the problem and the fix.
 pub(super) const NOT_STARTED: &str = "The server was not started.";
 
-/// An error of a lower module.
+/// Turns an error whose message already includes its fix into a [`StartError`].
 pub fn refused(error: impl fmt::Display) -> StartError {
     StartError::new(error.to_string(), NOT_STARTED)
 }
@@ -41,9 +41,9 @@ pub fn claim(cfg: &Config) -> Result<(DataDirs, Vec<DirectoryLock>), StartError>
     let locks = lock(&dirs)?;
     check_names(&dirs)?;
     close_to_others(&cfg.data_dir, &dirs);
-    warn_of_inner_name("dataDir", &cfg.data_dir, &dirs.snapshots);
+    warn_if_version_2("dataDir", &cfg.data_dir, &dirs.snapshots);
     if cfg.data_log_dir != cfg.data_dir {
-        warn_of_inner_name("dataLogDir", &cfg.data_log_dir, &dirs.logs);
+        warn_if_version_2("dataLogDir", &cfg.data_log_dir, &dirs.logs);
     }
     await_last_writes(&dirs.logs);
     Ok((dirs, locks))
@@ -77,7 +77,7 @@ pub fn has_other_voters(cfg: &Config) -> bool {
 }
 
 /// Warns if `key` names a `version-2` that has data. `used` is the directory that the server reads.
-fn warn_of_inner_name(key: &str, named: &Path, used: &Path) {
+fn warn_if_version_2(key: &str, named: &Path, used: &Path) {
     let there = DataDirs { snapshots: named.to_owned(), logs: named.to_owned() };
     let has_data = || there.snapshots().into_iter().chain(there.logs()).flatten().next().is_some();
     let shown = named.display();
@@ -121,7 +121,8 @@ pub fn snapshot_options(keys: &StorageKeys) -> SnapshotOptions {
     }
 }
 
-/// Whether the operator has declared that a member without data may form a new ensemble (P4).
+/// Whether the operator has declared that a member without data is new, by `db.autocreate` or the file
+/// `initialize`. It may then form a new ensemble (P4).
 pub fn is_vouched(keys: &StorageKeys, dirs: &DataDirs) -> bool {
     keys.create_database || dirs.initialize_file().try_exists().unwrap_or(false)
 }
@@ -133,11 +134,12 @@ pub fn recovery_options(cfg: &Config, is_member: bool, is_vouched: bool) -> Reco
         trusts_empty: cfg.storage.trust_empty_snapshot,
         is_only_copy: !has_other_voters(cfg),
         snapshot: snapshot_options(&cfg.storage),
-        history_bytes_max: if is_member { limits::TOLD_LOG_BYTES } else { 0 },
+        history_bytes_max: if is_member { limits::HISTORY_LOG_BYTES } else { 0 },
     }
 }
 
 pub fn tree_config(cfg: &Config, is_member: bool) -> TreeConfig {
+    let (x509, sasl) = (cfg.tls.has_x509.then_some("x509"), cfg.sasl.has_scheme.then_some("sasl"));
     TreeConfig {
         hash_seed: RandomState::new().hash_one(0_u8),
         extended_types: cfg.tree.extended_types,
@@ -147,11 +149,7 @@ pub fn tree_config(cfg: &Config, is_member: bool) -> TreeConfig {
         record_bytes_max: 2 * cfg.limits.frame_bytes as usize,
         acl_rules: AclRules {
             without_digest: !cfg.protection.digest_enabled,
-            extra_schemes: [("x509", cfg.tls.has_x509), ("sasl", cfg.sasl.has_scheme)]
-                .into_iter()
-                .filter(|(_, exists)| *exists)
-                .map(|(scheme, _)| scheme.to_owned())
-                .collect(),
+            extra_schemes: x509.into_iter().chain(sasl).map(str::to_owned).collect(),
             sasl_anybody: cfg.sasl.anybody.clone(),
         },
         local_sessions: is_member && cfg.member.local_sessions,

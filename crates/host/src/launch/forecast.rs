@@ -1,5 +1,5 @@
-//! What a start would do with a server's data, for `check` and `verify`. It runs the steps of the start that
-//! read and decide, and has no rule of its own.
+//! Predicts what a start would do with a server's data, for `zkfast check` and `zkfast verify`. It runs the
+//! start's own steps that read and decide, and has no rules of its own.
 //!
 //! It changes no file and takes no lock on the directories, so a server may be running on them.
 
@@ -28,7 +28,8 @@ use zkfast_storage::{
 use zkfast_tree::{Tree, TreeConfig};
 use zkfast_wire::Zxid;
 
-/// A purge or a new file can spoil a reading. A fault that so many readings in a row find is real.
+/// A purge or a new file can make one pass over the files fail. A fault that this many passes in a row find
+/// is real.
 const READINGS_MAX: usize = 3;
 
 /// The outcome of a start on the files as they are now.
@@ -64,25 +65,25 @@ impl StartForecast {
         Self::with_tree(cfg, dirs, &mut |_| {})
     }
 
-    /// The same, and calls `inspect` with the recovered tree, if it was built.
+    /// Like [`Self::of_server`], and calls `inspect` with the recovered tree, if it was built.
     pub(crate) fn with_tree(cfg: &Config, dirs: &DataDirs, inspect: &mut dyn FnMut(&Tree)) -> Self {
-        let mut this = Self::default();
-        this.refusal = this.decide(cfg, dirs, inspect).err().map(|refusal| match refusal.into_parts() {
-            (what, fix) if fix == NOT_STARTED => StartError::new(what, ""),
-            (what, fix) => StartError::new(what, fix),
+        let mut forecast = Self::default();
+        forecast.refusal = forecast.decide(cfg, dirs, inspect).err().map(|refusal| {
+            let (what, fix) = refusal.into_parts();
+            StartError::new(what, if fix == NOT_STARTED { "" } else { &fix })
         });
-        this
+        forecast
     }
 
-    /// For the snapshots and logs of a server whose settings are unknown. See [`tree_bytes_max`] for `limit`.
+    /// The forecast for the snapshots and logs of a server whose settings are unknown. `limit` is its memory
+    /// limit, if that is known.
     pub fn of_files(dirs: &DataDirs, tree: &TreeConfig, limit: Option<u64>) -> Self {
-        let mut this = Self::default();
-        let outcome = this.read(dirs, tree, &RecoveryOptions::default(), true, tree_bytes_max(limit));
-        this.refusal = outcome.err().map(|error| StartError::new(error.to_string(), ""));
-        this
+        let mut forecast = Self::default();
+        let outcome = forecast.read(dirs, tree, &RecoveryOptions::default(), true, tree_bytes_max(limit));
+        forecast.refusal = outcome.err().map(|error| StartError::new(error.to_string(), ""));
+        forecast
     }
 
-    /// Whether anything is wrong with the files.
     pub fn has_fault(&self) -> bool {
         self.refusal.is_some() || self.recovering.is_some() || !self.findings.is_empty()
     }
@@ -112,7 +113,7 @@ impl StartForecast {
         let has_role = cfg.server_id.is_some_and(|me| cfg.ensemble.member(me).is_some());
         let ensemble = if has_role { cfg.ensemble_settings() } else { None };
         let is_member = ensemble.is_some();
-        // Read before the logs, so that those of a running server reach it.
+        // Read `committedZxid` before the logs, so that the logs of a running server reach that zxid.
         let committed = proven::read(&dirs.snapshots);
 
         let tree = directories::tree_config(cfg, is_member);
@@ -172,8 +173,8 @@ impl StartForecast {
     }
 }
 
-/// Directories that read as `dirs` would after a start has created the missing ones; `None` if both are
-/// missing. Each has no files of the other's kind, so it can stand in for the other.
+/// Replaces a missing directory of `dirs`, which a start would create, by the other one. That works because
+/// the other one has no files of its kind. `None` if both are missing.
 fn existing(dirs: &DataDirs) -> Option<DataDirs> {
     let either =
         |first: &PathBuf, second: &PathBuf| [first, second].into_iter().find(|dir| !is_missing(dir)).cloned();
@@ -189,7 +190,7 @@ pub fn tree_bytes_max(limit: Option<u64>) -> u64 {
     available_memory().map(|bytes| bytes / 2).into_iter().chain(limit).min().unwrap_or(u64::MAX)
 }
 
-/// The words for a tree that was not built, because it needs more than `bytes_max`.
+/// The message for a tree that was not built, because it needs more than `bytes_max`.
 pub fn too_large(bytes_max: u64) -> String {
     format!(
         "the znodes and their digests were not checked: building the tree needs more memory than this command \
@@ -204,13 +205,13 @@ fn is_log_open(dirs: &DataDirs) -> bool {
     newest.is_some_and(|file| lock::is_being_written(&file))
 }
 
-/// Calls `read`, and again if its result `has_fault` and a server may have changed `dirs` meanwhile.
+/// Calls `read`. Repeats it if its result `has_fault` and a server may have changed `dirs` meanwhile.
 pub fn read_steadily<T>(dirs: &DataDirs, mut read: impl FnMut() -> T, has_fault: impl Fn(&T) -> bool) -> T {
     let listing = || {
         let files = dirs.snapshots().into_iter().chain(dirs.logs()).flatten();
         Vec::from_iter(files.map(|file| {
-            let facts = file.path.metadata().ok().map(|facts| (facts.len(), facts.modified().ok()));
-            (file.path, facts)
+            let metadata = file.path.metadata().ok().map(|stat| (stat.len(), stat.modified().ok()));
+            (file.path, metadata)
         }))
     };
     for _ in 1..READINGS_MAX {

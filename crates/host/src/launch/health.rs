@@ -1,6 +1,11 @@
-//! Collects the facts about a member's files, which `zab` judges. It changes no file, so the tools run it
-//! too. Damaged files stay in place until a leader's snapshot replaces them, so an operator can still repair
-//! or restore them.
+//! Decides whether a member starts as intact or as recovering. This file collects the facts about the
+//! member's files, and `zab` judges them. A recovering member is **refilled**: a leader's snapshot replaces
+//! its data.
+//!
+//! Nothing here changes a file, so the tools run it too. Damaged files stay in place until the refill, so an
+//! operator can still repair or restore them.
+//!
+//! A **marker** is a small file beside the snapshots, such as `currentEpoch` or `committedZxid`.
 
 use super::{
     directories::{has_other_voters, refused},
@@ -29,9 +34,7 @@ pub struct HealthRules {
     pub repairs: bool,
     /// `forceSync`. Without it, a log that has lost its end is expected.
     pub is_durable: bool,
-    /// `digest.enabled`.
     pub has_digests: bool,
-    /// `localSessionsEnabled`.
     pub has_local_sessions: bool,
 }
 
@@ -53,17 +56,14 @@ impl HealthRules {
     }
 }
 
-/// Whether the medium has failed, and not the server's permissions or resources.
-fn is_unreadable(error: &io::Error) -> bool {
+/// Whether the error comes from the storage medium, and not from the server's permissions or resources.
+fn is_medium_error(error: &io::Error) -> bool {
     use io::ErrorKind::{OutOfMemory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     !matches!(error.kind(), OutOfMemory | PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull)
 }
 
 /// Decides whether a start goes on after its recovery. A member with peers and damaged files goes on with an
 /// empty state, and the damage is returned for [`judge`].
-///
-/// # Errors
-/// The refusal.
 pub fn accept_recovery(
     outcome: Result<Recovered, RecoveryError>,
     (cfg, is_member): (&Config, bool),
@@ -86,18 +86,21 @@ pub fn or_empty(
     outcome: Result<Recovered, RecoveryError>,
     tree: &TreeConfig,
 ) -> Result<(Recovered, Option<RecoveryError>), RecoveryError> {
-    let damage = match outcome {
-        Err(
-            RecoveryError::Io { ref source, .. } | RecoveryError::Log(ReplayError::Io { ref source, .. }),
-        ) if !is_unreadable(source) => {
-            return outcome.map(|recovered| (recovered, None));
+    match outcome {
+        Ok(recovered) => Ok((recovered, None)),
+        Err(error) if is_damage(&error) => Ok((empty_state(tree), Some(error))),
+        Err(error) => Err(error),
+    }
+}
+
+fn is_damage(error: &RecoveryError) -> bool {
+    match error {
+        RecoveryError::Io { source, .. } | RecoveryError::Log(ReplayError::Io { source, .. }) => {
+            is_medium_error(source)
         }
-        Ok(_) | Err(RecoveryError::TtlNodes(_) | RecoveryError::FirstSnapshot(_)) => {
-            return outcome.map(|recovered| (recovered, None));
-        }
-        Err(damage) => damage,
-    };
-    Ok((empty_state(tree), Some(damage)))
+        RecoveryError::TtlNodes(_) | RecoveryError::FirstSnapshot(_) => false,
+        _ => true,
+    }
 }
 
 /// The result of a recovery that has loaded nothing.
@@ -170,7 +173,9 @@ pub fn judge(
     stored: Zxid,
 ) -> Result<MemberVerdict, StartError> {
     let (tail, last) = (tail_of(recovered), recovered.last);
-    let mut examination = Examination::new(recovered, dirs, rules);
+    let (repairs, has_no_data_files) = (rules.may_refill(), recovered.is_empty());
+    let findings = FileFindings { repairs, has_no_data_files, ..FileFindings::default() };
+    let mut examination = Examination { recovered, dirs, rules, findings, cause: None };
     examination.note_damage(damage)?;
     let accepted_epoch = examination.read_epoch(EpochFile::Accepted)?;
     let current_epoch = examination.read_epoch(EpochFile::Current)?;
@@ -182,13 +187,8 @@ pub fn judge(
     // A standalone server's whole history is committed. Ensembles begin with epoch 1, so a history that ends
     // in epoch 0 is standalone; Apache leaves no other sign of that.
     let committed = if last.epoch() == Epoch(0) { last } else { stored.min(last) };
-    Ok(examination.conclude(RecoveredHistory {
-        tail,
-        accepted_epoch,
-        current_epoch,
-        committed,
-        members: None,
-    }))
+    let history = RecoveredHistory { tail, accepted_epoch, current_epoch, committed, members: None };
+    Ok(examination.conclude(history))
 }
 
 fn tail_of(recovered: &Recovered) -> Tail {
@@ -208,16 +208,7 @@ struct Examination<'a> {
     cause: Option<String>,
 }
 
-impl<'a> Examination<'a> {
-    fn new(recovered: &'a Recovered, dirs: &'a DataDirs, rules: HealthRules) -> Self {
-        let findings = FileFindings {
-            repairs: rules.may_refill(),
-            has_no_data_files: recovered.is_empty(),
-            ..FileFindings::default()
-        };
-        Self { recovered, dirs, rules, findings, cause: None }
-    }
-
+impl Examination<'_> {
     fn note_damage(&mut self, damage: Option<RecoveryError>) -> Result<(), StartError> {
         let Some(damage) = damage else { return Ok(()) };
         if !self.rules.may_refill() {
@@ -235,7 +226,7 @@ impl<'a> Examination<'a> {
             Err(error) => error,
         };
         let (path, is_damage) = match &error {
-            EpochError::Io { path, source, .. } => (path, is_unreadable(source)),
+            EpochError::Io { path, source, .. } => (path, is_medium_error(source)),
             EpochError::NotANumber { path, .. } => (path, true),
         };
         if !is_damage || !self.rules.may_refill() {
@@ -260,6 +251,7 @@ impl<'a> Examination<'a> {
         }
     }
 
+    /// Reads the health that this member stored in an earlier run.
     fn read_member_state(&mut self) {
         let directory = &self.dirs.snapshots;
         let Some(text) = member_state::read(directory) else { return };
@@ -267,7 +259,8 @@ impl<'a> Examination<'a> {
         self.findings.stored = health.with_consent(member_state::consent_ms(directory).or(health.consent_ms));
     }
 
-    /// The file `initialize` is an operator's word that an empty member is new, whatever it was before.
+    /// Notes whether this member has ever joined an ensemble. With the file `initialize`, the operator
+    /// declares that an empty member is new, whatever it was before.
     fn read_member_mark(&mut self) {
         if !self.dirs.initialize_file().exists() {
             self.findings.has_joined = member_mark::exists(&self.dirs.snapshots);

@@ -1,5 +1,6 @@
-//! The MIT Kerberos library needs a `krb5.conf` and a writable directory for its replay cache. It does not report that either is
-//! missing; a login just fails or a name is mapped wrongly.
+//! Prepares and checks the environment of the MIT Kerberos library, which needs a `krb5.conf` and a writable
+//! directory for its replay cache. The library does not report that either is missing: a login just fails, or
+//! a name is mapped wrongly.
 
 use super::program::this_program;
 use rustix::fs::{Access, access};
@@ -17,25 +18,26 @@ fn is_used(keys: &SaslKeys) -> bool {
     matches!(&keys.jaas, Some((_, Ok(jaas))) if jaas.has_kerberos())
 }
 
-/// The library is configured only through the environment, which a running program cannot safely change. So the program
-/// re-executes itself with the new environment, keeping the PID.
+/// Sets the variables that configure the library. A running program cannot safely change its environment, so
+/// it re-executes itself with the new one, keeping the PID.
 ///
-/// Java keeps its replay cache in memory, so Apache runs where `/var/tmp` is read-only. There the data directory takes the cache.
+/// Java keeps its replay cache in memory, so Apache runs where `/var/tmp` is read-only. On such a host,
+/// zkfast puts the cache into the data directory.
 pub fn prepare_environment(cfg: &Config) -> Result<(), StartError> {
     if !is_used(&cfg.sasl) {
         return Ok(());
     }
     let needs_cache = env::var_os(CACHE_DIRECTORY).is_none()
         && access(default_cache_directory(), Access::WRITE_OK).is_err();
-    restart_with(&cfg.sasl, needs_cache.then_some(&cfg.data_dir))
+    reexec_with(&cfg.sasl, needs_cache.then_some(&cfg.data_dir))
 }
 
-/// The same for a client, which needs no replay cache.
+/// Like [`prepare_environment`], for a client, which needs no replay cache.
 pub fn prepare_client_environment(keys: &SaslKeys) -> Result<(), StartError> {
-    restart_with(keys, None)
+    reexec_with(keys, None)
 }
 
-fn restart_with(keys: &SaslKeys, cache: Option<&PathBuf>) -> Result<(), StartError> {
+fn reexec_with(keys: &SaslKeys, cache: Option<&PathBuf>) -> Result<(), StartError> {
     let config = keys.kerberos_config.as_ref();
     let config = config.filter(|file| env::var_os(CONFIG).is_none_or(|set| set != file.as_os_str()));
     let variables = [config.map(|file| (CONFIG, file)), cache.map(|directory| (CACHE_DIRECTORY, directory))];
@@ -47,7 +49,7 @@ fn restart_with(keys: &SaslKeys, cache: Option<&PathBuf>) -> Result<(), StartErr
     ))
 }
 
-/// Logs what will keep logins from working.
+/// Logs an error if `krb5.conf` is unreadable, or if the replay cache cannot be written.
 pub fn check(cfg: &Config) {
     if !is_used(&cfg.sasl) {
         return;
@@ -61,7 +63,7 @@ pub fn check(cfg: &Config) {
             file.display()
         );
     }
-    // The data directory may not be there yet, and is checked by itself.
+    // The data directory may not exist yet, and has its own check.
     if let Some(directory) = cache_directory().filter(|directory| *directory != cfg.data_dir)
         && let Err(error) = access(&directory, Access::WRITE_OK)
     {

@@ -1,5 +1,6 @@
-//! The refusals of a server that has lost data and cannot fetch it from another, with the commands that
-//! proceed.
+//! Refuses the start of a server that has lost data and has no other voter to fetch it from. Each error names
+//! the command with which the operator can continue. The **needed log** is a transaction log that a marker
+//! file records as required for recovery.
 
 use super::directories::{has_other_voters, is_vouched, lock, recovery_options, refused, tree_config};
 use crate::{installation::lines::Lines, text::absolute_word};
@@ -41,8 +42,8 @@ enum LogFault {
     Lost(PathBuf),
     /// The replay fails.
     Unusable(ReplayError),
-    /// The replay succeeds, but transactions are missing.
-    Traced(LossTrace),
+    /// The replay succeeds, but a marker file or a gap shows that transactions are missing.
+    Incomplete(LossTrace),
 }
 
 impl LogFault {
@@ -51,7 +52,7 @@ impl LogFault {
         Some(match needed_log::find_own_directory(dirs) {
             Some(directory) => Self::Elsewhere { log, directory },
             None if !has_files(dirs) => {
-                Self::Traced(LossTrace::Deleted { marker: dirs.snapshots.join(needed_log::NAME) })
+                Self::Incomplete(LossTrace::Deleted { marker: dirs.snapshots.join(needed_log::NAME) })
             }
             // A loss can be accepted only after the remaining logs are repaired.
             None => Self::of_replay(dirs).unwrap_or(Self::Lost(log)),
@@ -64,16 +65,18 @@ impl LogFault {
             .then_some(Self::Unusable(error))
     }
 
-    /// Returns an error that is not about lost transactions.
+    /// The fault behind a failed recovery. An error that is not about lost transactions is returned
+    /// unchanged.
     fn of_recovery(error: RecoveryError) -> Result<Self, RecoveryError> {
         match error {
             RecoveryError::Log(error) => Ok(Self::Unusable(error)),
-            RecoveryError::Lost(trace) => Ok(Self::Traced(trace)),
+            RecoveryError::Lost(trace) => Ok(Self::Incomplete(trace)),
             other => Err(other),
         }
     }
 
-    /// The advice names no directory of another server, because `dirs` may be a copy of that server's files.
+    /// The error for the operator. Its advice names no directory of another server, because `dirs` may be a
+    /// copy of that server's files.
     fn refusal(&self, cfg: &Config, dirs: &DataDirs) -> StartError {
         let missing = |log: &Path, fix: String| {
             let log = log.display();
@@ -100,7 +103,7 @@ impl LogFault {
             Self::Lost(log) => {
                 missing(log, restore_or_accept("dataLogDir and its volume", "without those writes"))
             }
-            Self::Traced(trace) => {
+            Self::Incomplete(trace) => {
                 let outcome = match trace {
                     LossTrace::Deleted { .. } => "with an EMPTY tree".to_owned(),
                     LossTrace::Shortened { last: after, .. } | LossTrace::Gap { after, .. } => {
@@ -145,14 +148,14 @@ pub fn has_lost_data(cfg: &Config, dirs: &DataDirs) -> Result<bool, StartError> 
     };
     match LogFault::of_needed_log(cfg, dirs).or_else(of_stopped_server) {
         None => Ok(false),
-        Some(LogFault::Lost(_) | LogFault::Traced(_) | LogFault::Unusable(ReplayError::Missing { .. })) => {
-            Ok(true)
-        }
+        Some(
+            LogFault::Lost(_) | LogFault::Incomplete(_) | LogFault::Unusable(ReplayError::Missing { .. }),
+        ) => Ok(true),
         Some(other) => Err(other.refusal(cfg, dirs)),
     }
 }
 
-/// Fails if a server that has just stopped has had no directory for its last snapshot.
+/// Fails if `dataDir` was deleted while the server ran, so that it could not write its last snapshot.
 pub fn check_after_stop(cfg: &Config) -> Result<(), StartError> {
     if !is_missing(&cfg.data_dir) {
         return Ok(());
@@ -185,8 +188,9 @@ fn has_files(dirs: &DataDirs) -> bool {
     dirs.snapshots().into_iter().chain(dirs.logs()).any(|files| !files.is_empty())
 }
 
-/// Refuses a relative `dataDir` or `dataLogDir` that leads to no data from the working directory, if it does
-/// from the directory of `zoo.cfg`. As in Apache, the path is never taken to mean the latter.
+/// Refuses a relative `dataDir` or `dataLogDir` that has no data, if the same path has data relative to
+/// `zoo.cfg`. The server was then probably started in the wrong directory. As in Apache, a relative path is
+/// always relative to the working directory.
 pub fn check_working_directory(cfg: &Config) -> Result<(), StartError> {
     let Some(file) = cfg.file.as_deref().and_then(|file| std::path::absolute(file).ok()) else {
         return Ok(());

@@ -1,4 +1,5 @@
-//! What `serve` is asked to do: the command line and `zoo.cfg` put together, names resolved, nothing opened yet.
+//! Combines the command line and `zoo.cfg` into the options of a server. Host names are resolved here, but
+//! nothing is opened.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use zkfast_config::{
     limits,
 };
 
-/// Port for clients unless something says otherwise.
+/// The client port without a configuration file.
 const CLIENT_PORT_DEFAULT: u16 = 2181;
 
 /// Where data goes without a configuration file.
@@ -21,37 +22,33 @@ const DATA_DIR_DEFAULT: &str = "zkfast-data";
 /// The limit on the default number of cores. One pipeline cannot keep more busy, and a large machine has other work to do.
 const CORES_DEFAULT_MAX: usize = 8;
 
-/// A server to be started.
 #[derive(Clone, Debug)]
 pub struct ServeOptions {
-    /// Cores to start, at least 1. Without `overprovisioned` no more than the CPUs that the process may use. With
-    /// 1, one thread plays both roles.
+    /// The number of cores, at least 1. Without `overprovisioned`, it is at most the number of usable CPUs.
+    /// With 1, the pipeline and the client core share a thread.
     pub cores: usize,
-    /// There may be more threads than CPUs: none is pinned, none looks for work before it sleeps.
+    /// There may be more threads than CPUs, so no thread is pinned or busy-polls.
     pub overprovisioned: bool,
-    /// Whether cores are bound to CPUs.
     pub pinning: Pinning,
     /// A message for the operator if there are fewer cores than requested.
     pub notice: Option<String>,
-    /// Started by `zkfast start`, which waits to be told on standard output that the server is up.
+    /// The server was started by `zkfast start`, which reads its progress from standard output.
     pub detached: bool,
-    /// `ZOO_LOG_DIR`: where logs go that have a file of their own; `dataDir` without it.
+    /// `ZOO_LOG_DIR`, the directory of log files such as the audit log. `None` stands for `dataDir`.
     pub log_dir: Option<PathBuf>,
-    /// Where clients connect, if any may without TLS. Port 0 lets the system choose. `[::]` takes IPv4 clients too.
+    /// The plain client port, if there is one. Port 0 lets the system choose. `[::]` accepts IPv4 clients
+    /// too.
     pub client_address: Option<SocketAddr>,
-    /// Where clients connect with TLS alone.
+    /// The client port that accepts only TLS.
     pub secure_address: Option<SocketAddr>,
-    /// What a member of an ensemble is started with; `None` for a server that runs alone.
+    /// `None` for a standalone server.
     pub ensemble: Option<EnsembleSettings>,
     /// The configuration, `--data-dir` and the like already merged in.
     pub cfg: Config,
 }
 
 impl ServeOptions {
-    /// Reads the configuration that `arguments` name and puts the two together; the command line wins.
-    ///
-    /// # Errors
-    /// A configuration that cannot be read or obeyed, or a host that cannot be resolved.
+    /// Reads the configuration that `arguments` name. The command line overrides the file.
     pub fn resolve(arguments: &Arguments, flags: &JavaFlags) -> Result<Self, StartError> {
         Self::of(arguments, Self::read(arguments, flags)?)
     }
@@ -81,7 +78,7 @@ impl ServeOptions {
         cfg.listen.port = arguments.client_port.or(cfg.listen.port);
         if let Some(address) = arguments.client_address {
             cfg.listen.host = Some(address.to_string());
-            cfg.listen.host_too = None;
+            cfg.listen.alternate_host = None;
         }
         if cfg.listen.port.is_none() && cfg.tls.port.is_none() {
             let file = cfg.file.as_deref().unwrap_or(Path::new("the configuration"));
@@ -98,8 +95,9 @@ impl ServeOptions {
         let overprovisioned = arguments.overprovisioned;
         let wanted =
             arguments.cores.map_or_else(|| default_cores(usable, cfg.memory_limit.budget()), usize::from);
-        let (cores, notice) = check_cores(wanted, overprovisioned, allowed, usable);
-        let (cores, notice) = fit_cores(wanted, cores, cfg.memory_limit.budget()).unwrap_or((cores, notice));
+        let (cores, notice) = fit_cores_to_cpus(wanted, overprovisioned, allowed, usable);
+        let (cores, notice) =
+            fit_cores_to_memory(wanted, cores, cfg.memory_limit.budget()).unwrap_or((cores, notice));
         Ok(Self {
             cores,
             overprovisioned,
@@ -118,7 +116,8 @@ impl ServeOptions {
         })
     }
 
-    /// Whether the pipeline runs on a thread of its own. A member's always does: it sleeps on its links.
+    /// Whether the pipeline runs on a thread of its own. A member's always does, because it waits on the
+    /// sockets to its peers.
     pub fn has_own_pipeline_thread(&self) -> bool {
         self.cores > 1 || self.ensemble.is_some()
     }
@@ -128,35 +127,35 @@ fn default_cores(usable: usize, budget: MemoryBudget) -> usize {
     usable.min(budget.default_cores_max()).clamp(limits::CORES_MIN, CORES_DEFAULT_MAX)
 }
 
-/// Fewer than `cores`, and a notice, if they do not fit into the memory. A busy core takes about 5 MiB, so 8
-/// of them leave a container of 64 MiB no room for the tree.
-fn fit_cores(wanted: usize, cores: usize, budget: MemoryBudget) -> Option<(usize, Option<String>)> {
+/// A smaller number of cores and a notice, if `cores` do not fit into the memory. A busy core takes about 5
+/// MiB, so 8 of them leave a container of 64 MiB no room for the tree.
+fn fit_cores_to_memory(wanted: usize, cores: usize, budget: MemoryBudget) -> Option<(usize, Option<String>)> {
     const LIMIT_MIB_PER_CORE: u64 = 16;
     let limit_mib = budget.limit_bytes()? >> 20;
-    let most = ((limit_mib / LIMIT_MIB_PER_CORE) as usize).max(budget.default_cores_max());
+    let max = ((limit_mib / LIMIT_MIB_PER_CORE) as usize).max(budget.default_cores_max());
     let notice = format!(
-        "--cores {wanted}: started with {most}, because the memory limit of {limit_mib} MiB allows one core for \
+        "--cores {wanted}: started with {max}, because the memory limit of {limit_mib} MiB allows one core for \
          each {LIMIT_MIB_PER_CORE} MiB"
     );
-    (cores > most).then_some((most, Some(notice)))
+    (cores > max).then_some((max, Some(notice)))
 }
 
 /// The number of cores to run, and any notice for the operator.
-fn check_cores(
+fn fit_cores_to_cpus(
     count: usize,
     overprovisioned: bool,
     allowed: usize,
     usable: usize,
 ) -> (usize, Option<String>) {
-    let most = limits::CLIENT_CORES_MAX + 1;
-    if overprovisioned && count > most {
-        let notice = format!("--cores {count}: started with {most}, the most that a server can use");
-        return (most, Some(notice));
+    let max = limits::CLIENT_CORES_MAX + 1;
+    if overprovisioned && count > max {
+        let notice = format!("--cores {count}: started with {max}, the most that a server can use");
+        return (max, Some(notice));
     }
     if overprovisioned {
         return (count.max(limits::CORES_MIN), None);
     }
-    let given = count.min(usable).min(most).max(limits::CORES_MIN);
+    let given = count.min(usable).min(max).max(limits::CORES_MIN);
     let quota = if usable < allowed { " by its cgroup's quota" } else { "" };
     let notice = (given < count).then(|| {
         format!("--cores {count}: started with {given}, for this process may use {usable} CPUs{quota}")
@@ -232,21 +231,22 @@ mod tests {
             [64, 128, 256, 512].map(|mib| default_cores(64, MemoryBudget::of(mib << 20))),
             [2, 3, 5, 8]
         );
-        assert_eq!(check_cores(4, false, 4, 4), (4, None));
-        assert_eq!(check_cores(64, true, 2, 2), (64, None));
-        assert_eq!(check_cores(1, false, 1, 1), (1, None));
-        let said = |wanted, allowed, usable, count, words: &[&str]| {
-            let (given, notice) = check_cores(wanted, false, allowed, usable);
+        assert_eq!(fit_cores_to_cpus(4, false, 4, 4), (4, None));
+        assert_eq!(fit_cores_to_cpus(64, true, 2, 2), (64, None));
+        assert_eq!(fit_cores_to_cpus(1, false, 1, 1), (1, None));
+        let expect_notice = |wanted, allowed, usable, count, words: &[&str]| {
+            let (given, notice) = fit_cores_to_cpus(wanted, false, allowed, usable);
             let notice = notice.expect("a word about it");
             assert_eq!(given, count);
             assert!(words.iter().all(|word| notice.contains(word)), "{notice}");
         };
-        said(8, 2, 2, 2, &["--cores 8: started with 2", "CPUs"]);
-        said(3, 4, 2, 2, &["--cores 3: started with 2", "quota"]);
-        said(65, 128, 128, 64, &["--cores 65: started with 64"]);
-        said(8, 1, 1, 1, &["--cores 8: started with 1"]);
-        assert!(matches!(check_cores(65, true, 128, 128), (64, Some(_))));
-        let fitted = |mib: u64| fit_cores(8, 8, MemoryBudget::of(mib << 20)).map(|(cores, _)| cores);
+        expect_notice(8, 2, 2, 2, &["--cores 8: started with 2", "CPUs"]);
+        expect_notice(3, 4, 2, 2, &["--cores 3: started with 2", "quota"]);
+        expect_notice(65, 128, 128, 64, &["--cores 65: started with 64"]);
+        expect_notice(8, 1, 1, 1, &["--cores 8: started with 1"]);
+        assert!(matches!(fit_cores_to_cpus(65, true, 128, 128), (64, Some(_))));
+        let fitted =
+            |mib: u64| fit_cores_to_memory(8, 8, MemoryBudget::of(mib << 20)).map(|(cores, _)| cores);
         assert_eq!([20, 64, 96, 128].map(fitted), [Some(2), Some(4), Some(6), None]);
     }
 }

@@ -1,6 +1,6 @@
 //! The checks before a server starts, each with an error message for the operator.
 //!
-//! Runs on the main thread before any other.
+//! They run on the main thread, before any other thread starts.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ pub fn enough_files(files: u64, cores: usize) -> Result<(), StartError> {
     Ok(())
 }
 
-/// The file in `dir` with which this process tries writing there.
+/// The temporary file with which this process tests that it can write to `dir`.
 pub(crate) fn test_file(dir: &Path) -> PathBuf {
     dir.join(format!(".zkfast-write-test-{}", std::process::id()))
 }
@@ -39,11 +39,12 @@ pub fn data_dir_works(key: &str, dir: &Path, create: bool) -> Result<Duration, S
         });
         // Remove the test file whatever the result. If that fails, the next start overwrites or reports it.
         let _ = fs::remove_file(&probe);
+        // A server can start on a full disk if it has a preallocated log file.
         if written.as_ref().is_err_and(is_full) && has_prepared(dir) { Ok(Duration::ZERO) } else { written }
     })
 }
 
-/// The same by the permissions alone, for a directory that another server uses.
+/// Like [`data_dir_works`], but tests only the permissions. It is for a directory that another server uses.
 pub(crate) fn data_dir_is_writable(key: &str, dir: &Path) -> Result<(), StartError> {
     try_data_dir(key, dir, false, |dir| Ok(rustix::fs::access(dir, Access::WRITE_OK | Access::EXEC_OK)?))
 }
@@ -65,7 +66,7 @@ fn try_data_dir<T>(
         )
     };
     match fs::metadata(dir) {
-        Ok(facts) if !facts.is_dir() => {
+        Ok(metadata) if !metadata.is_dir() => {
             return Err(StartError::data_directory(
                 format!("{key} {shown} is not a directory"),
                 "Name a directory, or remove what is there.",

@@ -22,7 +22,7 @@ use zkfast_storage::{DataDirs, lock::LOCK_NAME};
 /// The server may have to wait for a purge.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The reply of a service.
+/// The reply of a service, which is `reload` or `check`.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum ServiceReply<T> {
@@ -84,10 +84,7 @@ pub fn is_trusted(socket: &UnixStream, user: u32) -> bool {
     peer().is_ok_and(|peer| [0, user].contains(&peer.uid()))
 }
 
-/// The reply of the server that has this `dataDir`.
-///
-/// # Errors
-/// A message for the operator, if the server cannot be reached or does not reply.
+/// Sends a request to a `service` of the server that has this `dataDir`, and returns its reply.
 pub fn ask<T: DeserializeOwned>(data_dir: &Path, service: &str) -> Result<ServiceReply<T>, String> {
     let connect = || {
         let socket = UnixStream::connect_addr(&address(data_dir, service)?)?;

@@ -1,6 +1,6 @@
-//! Where Apache reads its settings otherwise than zkfast: the settings that it ignores, and the lines that
+//! Where Apache reads its settings differently from zkfast: the settings that it ignores, and the lines that
 //! stop its start. The sources are `QuorumPeerConfig` and the readers of its system properties, from 3.6.0
-//! on.
+//! on. A version such as "3.8.2 3.9.0" lists the first release with a change on each branch.
 
 use super::ApacheVersion;
 use zkfast_config::{
@@ -66,7 +66,7 @@ const LATER_KEYS: &[(&str, &str)] = &[
 ];
 
 /// The keys that Apache reads with `Integer.getInteger`, which returns the default for a larger number.
-const SHORT_NUMBERS: [&str; 4] = [
+const INT_PROPERTIES: [&str; 4] = [
     server::CONNECTIONS_MAX.name,
     server::CONTAINER_CHECK_MS.name,
     server::CONTAINER_DELETES_MAX.name,
@@ -85,7 +85,8 @@ const NUMBERS: [&str; 8] = [
     server::LISTEN_BACKLOG.name,
 ];
 
-/// The same for `true` and `false`, from 3.7.0 on (ZOOKEEPER-3721).
+/// The lines that zkfast tolerates with any value, and Apache from 3.7.0 on only with `true` or `false`
+/// (ZOOKEEPER-3721).
 const SWITCHES: [&str; 4] = [
     member::LISTENS_ON_ALL.name,
     member::LOCAL_SESSIONS.name,
@@ -126,7 +127,7 @@ impl PeerCheck {
     }
 }
 
-/// The mode is off by default in every 3.8, and on from 3.9.0 (`X509Util`).
+/// Whether Apache runs in FIPS mode. That is off by default in every 3.8, and on from 3.9.0 (`X509Util`).
 pub(super) fn is_in_fips_mode(settings: &Settings, version: ApacheVersion) -> bool {
     match settings.text(sasl::FIPS_MODE.name) {
         Some(value) => version.has(FIPS_MODE_SINCE) && value.eq_ignore_ascii_case("true"),
@@ -165,18 +166,18 @@ fn uses_netty(settings: &Settings) -> bool {
         || settings.text("secureClientPort").is_some()
 }
 
-/// Whether Java makes the same of `value` as zkfast. It does not trim a flag, such as the last one in a
-/// `java.env` with Windows line ends.
+/// Whether Java parses `value` as zkfast does. Java does not trim a flag, and the last flag in a `java.env`
+/// with Windows line ends has a trailing carriage return.
 fn is_usable(key: &str, value: &str) -> bool {
     let trimmed = value.trim();
     let number = keys::java_long(trimmed);
     let is_typed = number.is_some() || trimmed.eq_ignore_ascii_case("true") && !key.starts_with("ssl.");
-    let overflows = SHORT_NUMBERS.contains(&key) && number.is_some_and(|number| number > i32::MAX.into());
+    let overflows = INT_PROPERTIES.contains(&key) && number.is_some_and(|number| number > i32::MAX.into());
     !(is_typed && trimmed != value || overflows)
 }
 
 /// Why Apache's `version` might not start again with these `settings`, each with the fix.
-pub(super) fn obstacles(settings: &Settings, version: ApacheVersion) -> Vec<(String, String)> {
+pub(super) fn restart_failures(settings: &Settings, version: ApacheVersion) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for line in settings.all().filter(|setting| matches!(setting.origin, Origin::Line(_))) {
         let (key, value) = (line.key.as_str(), line.value.to_ascii_lowercase());
@@ -188,10 +189,8 @@ pub(super) fn obstacles(settings: &Settings, version: ApacheVersion) -> Vec<(Str
         } else {
             continue;
         };
-        found.push((
-            format!("Apache cannot start again with {line}"),
-            format!("In Apache's zoo.cfg, write {needed}."),
-        ));
+        let fix = format!("In Apache's zoo.cfg, write {needed}.");
+        found.push((format!("Apache cannot start again with {line}"), fix));
     }
     // Apache reads a record of up to the sum of the two keys, and zkfast writes up to twice the first.
     let number = |key: &str| keys::java_long(settings.text(key)?);

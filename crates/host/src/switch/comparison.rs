@@ -1,5 +1,6 @@
-//! Compares the configuration of a running Apache with zkfast's. The server's own code reads both,
-//! but gets only those of Apache's settings that its version takes notice of.
+//! Compares the configuration of a running Apache with zkfast's, to find what a **switch** from Apache to
+//! zkfast on the same data would change. zkfast's own parser reads both configurations. From Apache's, it
+//! gets only the settings that Apache's version obeys.
 
 use super::{
     ApacheVersion,
@@ -17,7 +18,7 @@ use zkfast_config::{
 };
 
 /// The keys that decide on access or data, although [`concern`] counts them as tuning.
-const VITAL: &[&str] = &[
+const AFFECTS_ACCESS_OR_DATA: &[&str] = &[
     WHITELIST,
     member::LISTENS_ON_ALL.name,
     member::MULTI_ADDRESS.name,
@@ -53,6 +54,9 @@ const CHANGES_ANSWERS: &[&str] = &[
 const PATH_KEYS: [&str; 6] =
     [".location", "Path", "Dir", member::DYNAMIC_FILE.name, sasl::JAAS_KEY, sasl::KERBEROS_FILE.name];
 
+/// The end of a message about a change of access or data.
+const ACCESS: &str = ", so a switch would change access or data";
+
 /// How much a change matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SwitchRisk {
@@ -82,8 +86,8 @@ pub(crate) struct SwitchChange {
 }
 
 impl SwitchChange {
-    fn advised(risk: SwitchRisk, what: String, advice: impl Into<String>) -> Self {
-        Self { risk, what, fix: SwitchFix::Advice(advice.into()) }
+    pub(crate) fn advised(risk: SwitchRisk, what: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { risk, what: what.into(), fix: SwitchFix::Advice(advice.into()) }
     }
 }
 
@@ -109,7 +113,7 @@ impl SwitchSide {
         })
     }
 
-    /// The same for an Apache server, without the lines and flags that its `version` ignores.
+    /// Like [`Self::read`] for an Apache server, without the lines and flags that its `version` ignores.
     pub(crate) fn read_as_apache(file: &Path, flags: &JavaFlags, version: ApacheVersion) -> io::Result<Self> {
         let refusal = Self::read(file, flags, None)?.refusal;
         let (lines, flags) = apache_rules::obeyed(&read_small_file(file)?, flags, version);
@@ -142,12 +146,13 @@ impl SwitchSide {
         for setting in apache.compared() {
             let Setting { key, value, .. } = setting;
             if !self.agrees(key, value, apache.value(key), directory) {
-                changes.push(self.lost(key, value, &setting.to_string(), directory));
+                changes.push(self.lost_setting(key, value, &setting.to_string(), directory));
             }
         }
         for &(key, value) in &defaults {
             if !self.agrees(key, value, Some(value), directory) {
-                changes.push(self.lost(key, value, &format!("{key}={value} (its default)"), directory));
+                let shown = format!("{key}={value} (its default)");
+                changes.push(self.lost_setting(key, value, &shown, directory));
             }
         }
         let is_new = |setting: &&Setting| {
@@ -156,12 +161,11 @@ impl SwitchSide {
                 && defaults.iter().all(|(other, _)| *other != key)
                 && apache.value(key).is_none_or(|value| !self.agrees(key, value, Some(value), directory))
         };
-        changes.extend(self.compared().filter(is_new).filter_map(|setting| self.added(setting, apache)));
-        changes.extend(
-            apache_rules::obstacles(&apache.settings, version)
-                .into_iter()
-                .map(|(what, advice)| SwitchChange::advised(SwitchRisk::AccessOrData, what, advice)),
-        );
+        changes
+            .extend(self.compared().filter(is_new).filter_map(|setting| self.added_setting(setting, apache)));
+        for (what, advice) in apache_rules::restart_failures(&apache.settings, version) {
+            changes.push(SwitchChange::advised(SwitchRisk::AccessOrData, what, advice));
+        }
         changes.extend(self.lost_jaas_properties(apache, directory));
         changes.extend(self.unsupported(apache, directory, version));
         changes
@@ -194,7 +198,7 @@ impl SwitchSide {
             apache_rules::REPORTED.contains(key) && differs(apache) && self.value(key) == apache.value(key)
         };
         let change = |(key, value): (&str, &str)| {
-            self.lost(key, value, &format!("{key}={value} (since its start)"), Path::new(""))
+            self.lost_setting(key, value, &format!("{key}={value} (since its start)"), Path::new(""))
         };
         lines.filter(is_stale).map(change).collect()
     }
@@ -216,12 +220,13 @@ impl SwitchSide {
         }
     }
 
-    /// Whether this server behaves as one in `directory` that has `text` for `key`, and uses it as `value`.
+    /// Whether zkfast has the same setting as an Apache that runs in `directory`. `text` is Apache's value of
+    /// `key` as written, and `value` is its value in effect, if that is known.
     fn agrees(&self, key: &str, text: &str, value: Option<&str>, directory: &Path) -> bool {
         let (value, own) = (value.unwrap_or(text), self.value(key));
         if is_path(key) && !text.is_empty() {
-            let apaches = directory.join(sasl::jaas_path(value));
-            return own.is_some_and(|own| is_same_file(&apaches, &sasl::jaas_path(own)));
+            let apache_path = directory.join(sasl::jaas_path(value));
+            return own.is_some_and(|own| is_same_file(&apache_path, &sasl::jaas_path(own)));
         }
         if self.text(key) == Some(text) {
             return true;
@@ -240,10 +245,9 @@ impl SwitchSide {
     }
 
     /// The change for a setting of Apache's that this server lacks, or has with another value.
-    fn lost(&self, key: &str, value: &str, shown: &str, directory: &Path) -> SwitchChange {
+    fn lost_setting(&self, key: &str, value: &str, shown: &str, directory: &Path) -> SwitchChange {
         let risk = risk_of_losing(key, value);
-        let consequence =
-            if risk == SwitchRisk::AccessOrData { ", so a switch would change access or data" } else { "" };
+        let consequence = if risk == SwitchRisk::AccessOrData { ACCESS } else { "" };
         let value = match is_path(key) && !value.is_empty() {
             true => directory.join(sasl::jaas_path(value)).display().to_string(),
             false => value.to_owned(),
@@ -252,12 +256,11 @@ impl SwitchSide {
             Some(own) => format!("Apache has {shown}, but zkfast has {own}{consequence}"),
             None => format!("Apache has {shown}, but zkfast does not{consequence}"),
         };
-        SwitchChange { risk, what, fix: self.assignment(key, &value) }
+        SwitchChange { risk, what, fix: self.fix_to_set(key, &value) }
     }
 
     /// The change for a setting that Apache lacks or ignores. The AdminServer is compared as a socket.
-    fn added(&self, setting: &Setting, apache: &Self) -> Option<SwitchChange> {
-        const ACCESS: &str = ", so a switch would change access or data";
+    fn added_setting(&self, setting: &Setting, apache: &Self) -> Option<SwitchChange> {
         let key = setting.key.as_str();
         let (risk, consequence) = match concern(key, &setting.value) {
             _ if BLOCKS_ROLLBACK.contains(&key) => (
@@ -285,14 +288,14 @@ impl SwitchSide {
         // For the other keys, an explicit value need not mean the same as none.
         let is_plain = concern(key, &setting.value) == Concern::Tuning;
         let fix = match apache.value(key).filter(|_| is_plain) {
-            Some(value) => self.assignment(key, value),
+            Some(value) => self.fix_to_set(key, value),
             None => SwitchFix::Advice("Remove the setting until after the switch.".to_owned()),
         };
         Some(SwitchChange { risk, what, fix })
     }
 
     /// The fix that gives `key` this value, whichever source sets it now. Apache would read it too.
-    fn assignment(&self, key: &str, value: &str) -> SwitchFix {
+    fn fix_to_set(&self, key: &str, value: &str) -> SwitchFix {
         let is_flag = key == keys::FRAME_LIMIT || matches!(keys::in_file(key), Some((_, Way::Flag)));
         let is_set = if is_flag { self.flags.get(key) } else { self.text(key) }.is_some();
         let line = match is_flag {
@@ -342,7 +345,8 @@ impl SwitchSide {
         .collect()
     }
 
-    /// A JAAS file can take any property, and usually takes a password.
+    /// The changes for properties that Apache's JAAS file expands with `${name}`, often passwords, and that
+    /// zkfast lacks.
     fn lost_jaas_properties(&self, apache: &Self, directory: &Path) -> Vec<SwitchChange> {
         let is_lost = |name: &&str| {
             let own = name.strip_prefix("zookeeper.").and_then(|key| self.text(key));
@@ -373,12 +377,11 @@ impl SwitchSide {
             let what = format!("zkfast would refuse Apache's settings: {}", error.what);
             changes.push(SwitchChange::advised(SwitchRisk::AccessOrData, what, error.fix.as_str()));
         }
-        let has_passwords = matches!(&cfg.sasl.jaas, Some((_, Ok(jaas))) if jaas.has_passwords());
-        if has_passwords && version.has("3.9.6") && apache_rules::is_in_fips_mode(&apache.settings, version) {
+        let is_in_fips_mode = apache_rules::is_in_fips_mode(&apache.settings, version);
+        if cfg.sasl.has_passwords() && version.has("3.9.6") && is_in_fips_mode {
             changes.push(SwitchChange::advised(
                 SwitchRisk::AccessOrData,
-                "Apache's FIPS mode refuses the passwords in the JAAS file, but zkfast accepts them"
-                    .to_owned(),
+                "Apache's FIPS mode refuses the passwords in the JAAS file, but zkfast accepts them",
                 "Remove those users from the JAAS file. To admit them, add fips-mode=false to Apache's zoo.cfg and to zkfast's.",
             ));
         }
@@ -393,9 +396,10 @@ impl SwitchSide {
 }
 
 pub(super) fn risk_of_losing(key: &str, value: &str) -> SwitchRisk {
-    // To stop skipping fsync only costs time.
+    // Losing `forceSync=no` makes writes slower, but safer.
     let is_safer = key == storage::FORCE_SYNC.name && value == "no";
-    let is_vital = !is_safer && (VITAL.contains(&key) || concern(key, value) != Concern::Tuning);
+    let is_vital =
+        !is_safer && (AFFECTS_ACCESS_OR_DATA.contains(&key) || concern(key, value) != Concern::Tuning);
     if is_vital { SwitchRisk::AccessOrData } else { SwitchRisk::Behaviour }
 }
 

@@ -1,4 +1,5 @@
-//! The Java flags that are no key of ZooKeeper's. Each is known to be harmless, or reported.
+//! Reports the Java flags that have no effect on zkfast, apart from those that set ZooKeeper's keys. Flags
+//! that only tune the JVM are harmless, and are not reported.
 
 use std::path::Path;
 use zkfast_config::{
@@ -81,7 +82,6 @@ const AGENTS: [&str; 4] = ["-javaagent:", "-agentlib:", "-agentpath:", "-Xrun"];
 const JMX_PORT: &str = "com.sun.management.jmxremote.port";
 const MONITORING: &str = "Monitor it through /metrics or mntr instead; see docs/monitoring.md.";
 
-/// A flag without effect.
 pub(super) struct IgnoredFlag {
     /// The flag without its value, which may be a secret.
     pub(super) name: String,
@@ -94,7 +94,7 @@ pub fn ignored_flags(flags: &JavaFlags) -> Vec<String> {
     ignored(flags, Path::new("")).into_iter().map(|flag| flag.message).collect()
 }
 
-/// The same for a process whose working directory is `directory`.
+/// The flags of [`ignored_flags`], for a process whose working directory is `directory`.
 pub(super) fn ignored(flags: &JavaFlags, directory: &Path) -> Vec<IgnoredFlag> {
     let mut found = Vec::new();
     let mut report = |name: String, origin: &Path, reason: &str| {
@@ -121,7 +121,7 @@ pub(super) fn ignored(flags: &JavaFlags, directory: &Path) -> Vec<IgnoredFlag> {
         } else if word.starts_with('-') {
             report(name, origin, "zkfast does not know this option of Java.");
         } else {
-            // It may be the second half of a password.
+            // The word is not shown, because it may be the second half of a password.
             report("text".to_owned(), origin, "it is not a Java flag. Look for a value with a space.");
         }
     }

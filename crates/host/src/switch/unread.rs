@@ -1,4 +1,4 @@
-//! What zkfast loses with the flags in a variable that it does not read, such as `JAVA_OPTS`.
+//! Rates the risk of server flags in a variable that zkfast does not read, such as `JAVA_OPTS`.
 
 use super::comparison::{SwitchRisk, risk_of_losing};
 use crate::container::access::{Concern, concern, names_access};
@@ -6,7 +6,7 @@ use zkfast_config::JavaFlags;
 
 /// The risk and a message for each such variable. No message contains a value.
 pub fn unread_variables(flags: &JavaFlags) -> Vec<(SwitchRisk, String)> {
-    let judge = |(message, lost): &(String, Vec<String>)| {
+    let rate = |(message, lost): &(String, Vec<String>)| {
         let (risk, consequence) = match lost.iter().map(|flag| FlagLoss::of(flag)).max() {
             Some(FlagLoss::Authentication) => (
                 SwitchRisk::AccessOrData,
@@ -21,7 +21,7 @@ pub fn unread_variables(flags: &JavaFlags) -> Vec<(SwitchRisk, String)> {
         };
         (risk, format!("{message} {consequence}"))
     };
-    flags.unread().iter().map(judge).collect()
+    flags.unread().iter().map(rate).collect()
 }
 
 /// What a server loses without a flag, the least first.

@@ -1,12 +1,13 @@
-//! `bitnami/zookeeper`, from `zookeeper-env.sh` and `libzookeeper.sh` of its newest build of 3.9.
+//! The variables and defaults of the image `bitnami/zookeeper`, from `zookeeper-env.sh` and `libzookeeper.sh`
+//! of its newest build of 3.9. `row.rs` explains the rows.
 
 use super::row::{Meaning::*, VariableRow, constant, key, variable};
 
 const METRICS: &str = "ZOO_ENABLE_PROMETHEUS_METRICS";
 const CLIENT_TLS: &str = "ZOO_TLS_CLIENT_ENABLE";
 const QUORUM_TLS: &str = "ZOO_TLS_QUORUM_ENABLE";
-const CLIENT_SASL: &str = "ZOO_ENABLE_AUTH";
-const QUORUM_SASL: &str = "ZOO_ENABLE_QUORUM_AUTH";
+pub(crate) const CLIENT_SASL: &str = "ZOO_ENABLE_AUTH";
+pub(crate) const QUORUM_SASL: &str = "ZOO_ENABLE_QUORUM_AUTH";
 
 const PROMETHEUS: &str =
     "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
@@ -79,7 +80,7 @@ pub(super) const ROWS: &[VariableRow] = &[
     variable("ZOO_LOG_LEVEL", LogLevel),
     variable("ZOO_HC_TIMEOUT", Untranslated),
     variable("ZOO_HEAP_SIZE", Ignored("zkfast has no Java heap, and follows the container's memory limit")),
-    // This row serves JVMFLAGS_FILE. zkfast reads the variable itself with or without a container.
+    // This row exists for JVMFLAGS_FILE. zkfast reads JVMFLAGS itself, also outside a container.
     variable("JVMFLAGS", Flags),
     variable("ZOO_CFG_", KeyInName),
 ];

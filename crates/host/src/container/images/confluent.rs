@@ -1,5 +1,6 @@
-//! `confluentinc/cp-zookeeper`, from the script `configure` and the template of `zookeeper.properties` in its
-//! last version. That image leaves most defaults to Apache.
+//! The variables and defaults of the image `confluentinc/cp-zookeeper`, from the script `configure` and the
+//! template of `zookeeper.properties` in its last version. That image leaves most defaults to Apache.
+//! `row.rs` explains the rows.
 
 use super::row::{Meaning::*, VariableRow, constant, key, variable};
 

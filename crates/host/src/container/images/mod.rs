@@ -5,6 +5,7 @@ mod confluent;
 mod official;
 mod row;
 
+pub(super) use bitnami::{CLIENT_SASL, QUORUM_SASL};
 pub(super) use row::{Meaning, VariableRow};
 use std::fmt;
 
@@ -27,6 +28,7 @@ impl Vendor {
         }
     }
 
+    /// The image's default for a key of `zoo.cfg`.
     pub(super) fn default(self, key: &str) -> Option<&'static str> {
         let mut lines = self.rows().iter().filter_map(VariableRow::default_line);
         lines.find(|line| line.0 == key).map(|line| line.1)

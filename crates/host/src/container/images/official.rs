@@ -1,4 +1,5 @@
-//! The official image `zookeeper`, from the Dockerfile and the entry point of its versions 3.9 and 3.4.
+//! The variables and defaults of the official image `zookeeper`, from the Dockerfile and the entry point of
+//! its versions 3.9 and 3.4. `row.rs` explains the rows.
 //!
 //! The variables with a default are also set in our Dockerfile, because users' scripts read them.
 

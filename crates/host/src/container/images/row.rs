@@ -1,4 +1,9 @@
-//! The form in which the tables describe an image.
+//! The rows of the tables that describe the variables of the replaced images:
+//!
+//! - `key("ZOO_TICK_TIME", "tickTime").or("2000")` is a variable that sets a key, with the image's default.
+//! - `constant(KEY, VALUE)` is a default that no variable changes.
+//! - `variable(NAME, MEANING)` is any other variable.
+//! - `.with(FEATURE)` makes a row apply only while the variable `FEATURE` is on.
 
 /// One variable of an image with its default, or a default that has no variable.
 #[derive(Clone, Copy, Debug)]
@@ -16,9 +21,9 @@ pub(crate) struct VariableRow {
 pub(crate) enum Meaning {
     /// The value of this key of `zoo.cfg`.
     Key(&'static str),
-    /// Yes or no, for this key.
+    /// `yes` or `no`, which sets this key to `true` or `false`.
     Switch(&'static str),
-    /// Yes or no, for these lines and for the rows that name this variable as their feature.
+    /// `yes` or `no`. `yes` adds these lines, and enables the rows that name this variable as their feature.
     Feature(&'static [&'static str]),
     /// Values separated by `;`, for the keys with this prefix and the numbers from 1.
     Numbered(&'static str),
@@ -26,14 +31,12 @@ pub(crate) enum Meaning {
     KeyInName,
     /// Lines of `zoo.cfg`, separated by spaces.
     Lines,
-    /// Java flags.
     Flags,
-    /// The list of members.
     Servers,
     /// The content of `myid`.
     ServerId,
     LogLevel,
-    /// An input of `logins.rs`.
+    /// A SASL user, password or switch, which `logins.rs` reads.
     Login,
     /// The variable needs no translation, because it is read elsewhere or concerns only Java's logging.
     Untranslated,
