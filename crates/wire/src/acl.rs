@@ -93,7 +93,7 @@ impl<'a> Id<'a> {
         jute::put_text(out, &self.id);
     }
 
-    /// The same id with its own memory.
+    /// Copies the strings that the id borrows.
     pub fn into_owned(self) -> Id<'static> {
         Id { scheme: Cow::Owned(self.scheme.into_owned()), id: Cow::Owned(self.id.into_owned()) }
     }
@@ -132,7 +132,7 @@ impl<'a> Acl<'a> {
     /// Reads a vector of entries; null reads as `None`.
     pub fn decode_list(decoder: &mut Decoder<'a>) -> Result<Option<Vec<Self>>, DecodeError> {
         let Some(count) = decoder.count(Self::ENCODED_BYTES_MIN, "vector<ACL>")? else { return Ok(None) };
-        // Bounded by the bytes that are there.
+        // `count` was checked against the remaining input, so this allocation is bounded.
         let mut list = Vec::with_capacity(count);
         for _ in 0..count {
             list.push(Self::decode(decoder)?);
@@ -154,7 +154,15 @@ impl<'a> Acl<'a> {
         }
     }
 
-    /// The same entry with its own memory.
+    /// Writes a vector of entries, or null.
+    pub(crate) fn encode_nullable_list(list: Option<&[Self]>, out: &mut Vec<u8>) {
+        match list {
+            Some(list) => Self::encode_list(list, out),
+            None => out.put_i32(-1),
+        }
+    }
+
+    /// Copies the strings that the entry borrows.
     pub fn into_owned(self) -> Acl<'static> {
         Acl { perms: self.perms, id: self.id.into_owned() }
     }
@@ -164,7 +172,7 @@ impl<'a> Acl<'a> {
 mod tests {
     use super::*;
 
-    /// Danger: the short way for the open entry takes another one for it, and opens a node to everybody.
+    /// Danger: the fast path mistakes a similar entry for the open one, and opens a node to everybody.
     #[test]
     fn only_the_open_entry_reads_as_open() {
         let mut list = Vec::new();
@@ -183,7 +191,8 @@ mod tests {
         }
     }
 
-    /// Danger: a client looks for its own address in an ACL that whoAmI told it, and finds another spelling.
+    /// Danger: a client looks for its own address in an ACL or a whoAmI reply, and finds another spelling
+    /// than Java's.
     #[test]
     fn addresses_are_written_as_java_does() {
         let check = |address: &str, expected: &str| {

@@ -17,7 +17,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-/// Begins each line of a configuration in a comment.
+/// The prefix of each line of a pending configuration that is embedded as a comment.
 const NEXT: &str = "#next ";
 
 /// Where one server listens for its peers.
@@ -55,11 +55,11 @@ pub struct HostPort {
 /// One `server.N` line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// N.
+    /// The N of `server.N`.
     pub id: ServerId,
     /// `host:quorumPort:electionPort`, at least one; several are joined with `|` in the text.
     pub addresses: Vec<PeerAddress>,
-    /// Whether it only observes: learns and serves, never votes (Q4).
+    /// Whether the server is an observer, which never votes (Q4).
     pub observer: bool,
     /// `clientHost:clientPort`, where the line has it. A client host that is not written is 0.0.0.0.
     pub client: Option<HostPort>,
@@ -67,7 +67,7 @@ pub struct Member {
     pub secure: Option<HostPort>,
 }
 
-/// An ensemble's members and how they count.
+/// An ensemble's members and its quorum rule.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Ensemble {
     /// Members, by rising id.
@@ -99,15 +99,15 @@ impl Ensemble {
     pub fn parse(text: &str) -> Result<Self, EnsembleError> {
         let mut ensemble = Self::default();
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            let wrong = |reason: String| EnsembleError { line: line.to_owned(), reason };
+            let invalid = |reason: String| EnsembleError { line: line.to_owned(), reason };
             let (key, value) =
-                line.split_once('=').ok_or_else(|| wrong("key=value is missing its =".to_owned()))?;
+                line.split_once('=').ok_or_else(|| invalid("key=value is missing its =".to_owned()))?;
             let (key, value) = (key.trim(), value.trim());
             if key == "version" {
                 ensemble.version = i64::from_str_radix(value, 16)
-                    .map_err(|_| wrong("a version is hexadecimal".to_owned()))?;
+                    .map_err(|_| invalid("a version is hexadecimal".to_owned()))?;
             } else if key.starts_with("server.") || key.starts_with("group.") || key.starts_with("weight.") {
-                ensemble.take(key, value).map_err(wrong)?;
+                ensemble.take(key, value).map_err(invalid)?;
             }
         }
         Ok(ensemble)
@@ -272,12 +272,12 @@ impl Member {
             }
             addresses.push(address);
             if let Some(text) = parts.get(3) {
-                let this = match text.trim().to_ascii_lowercase().as_str() {
+                let is_observer = match text.trim().to_ascii_lowercase().as_str() {
                     "participant" => false,
                     "observer" => true,
                     _ => return Err(format!("'{text}' is not participant or observer")),
                 };
-                if *observer.get_or_insert(this) != this {
+                if *observer.get_or_insert(is_observer) != is_observer {
                     return Err("its addresses have different roles".to_owned());
                 }
             }

@@ -19,7 +19,7 @@ pub struct FrameTooLong {
     pub limit: usize,
 }
 
-/// Cuts the first frame off `bytes`.
+/// Finds the first frame in `bytes`.
 ///
 /// Returns its payload, without the length, or `None` while it is incomplete. The caller drops
 /// `LENGTH_BYTES + payload.len()` bytes. Lengths below zero or above `limit` are an error, even when incomplete.
@@ -36,7 +36,7 @@ pub fn length(bytes: &[u8]) -> Option<i32> {
     bytes.first_chunk().map(|prefix| i32::from_be_bytes(*prefix))
 }
 
-/// Starts a frame at the end of `out` and returns where, for [`end`].
+/// Starts a frame at the end of `out`. Returns its offset, for [`end`].
 pub fn begin(out: &mut Vec<u8>) -> usize {
     let start = out.len();
     out.put_i32(0);

@@ -35,10 +35,7 @@ impl<'a> ConnectRequest<'a> {
             timeout_ms: decoder.i32("ConnectRequest.timeOut")?,
             session: SessionId(decoder.i64("ConnectRequest.sessionId")?),
             password: decoder.buffer("ConnectRequest.passwd")?.unwrap_or_default(),
-            read_only: match decoder.remaining() {
-                0 => None,
-                _ => Some(decoder.bool("ConnectRequest.readOnly")?),
-            },
+            read_only: decoder.bool("ConnectRequest.readOnly").ok(),
         })
     }
 
@@ -74,7 +71,8 @@ impl ConnectResponse {
         Self { timeout_ms: 0, session: SessionId(0), password: [0; PASSWORD_BYTES], read_only }
     }
 
-    /// Reads the fields. A password that does not have 16 bytes is an error.
+    /// Reads the fields, of which `readOnly` may be absent. A password that does not have 16 bytes is an
+    /// error.
     pub fn decode(decoder: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         decoder.i32("ConnectResponse.protocolVersion")?;
         let timeout_ms = decoder.i32("ConnectResponse.timeOut")?;
@@ -87,10 +85,7 @@ impl ConnectResponse {
                 jute::Reason::Length(password.len().try_into().unwrap_or(i32::MAX)),
             )
         })?;
-        let read_only = match decoder.remaining() {
-            0 => None,
-            _ => Some(decoder.bool("ConnectResponse.readOnly")?),
-        };
+        let read_only = decoder.bool("ConnectResponse.readOnly").ok();
         Ok(Self { timeout_ms, session, password, read_only })
     }
 

@@ -22,15 +22,11 @@ pub struct DecodeError {
 
 /// The reason why a field could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Reason {
     /// The bytes end inside the field.
     #[error("{have} bytes left where {need} are needed")]
-    Truncated {
-        /// Bytes the field needs.
-        need: usize,
-        /// Bytes that are left.
-        have: usize,
-    },
+    Truncated { need: usize, have: usize },
     /// A length or count that is negative (other than the -1 of null) or beyond the bytes that follow.
     #[error("length {0} is impossible here")]
     Length(i32),
@@ -203,6 +199,19 @@ pub fn put_text(out: &mut impl BufMut, text: &str) {
     put_buffer(out, Some(text.as_bytes()));
 }
 
+/// Writes a string that may be null.
+pub(crate) fn put_string(out: &mut Vec<u8>, text: Option<&str>) {
+    put_buffer(out, text.map(str::as_bytes));
+}
+
+/// Writes a vector of strings.
+pub(crate) fn put_texts(out: &mut Vec<u8>, texts: &[Cow<'_, str>]) {
+    put_count(out, texts.len());
+    for text in texts {
+        put_text(out, text);
+    }
+}
+
 /// Writes a boolean as one byte.
 pub fn put_bool(out: &mut impl BufMut, value: bool) {
     out.put_u8(u8::from(value));
@@ -241,7 +250,8 @@ pub fn put_names<'n>(out: &mut Vec<u8>, names: impl Iterator<Item = &'n str>) {
     out[count_at..count_at + 4].copy_from_slice(&count.to_be_bytes());
 }
 
-/// Copies a short name as two pieces that overlap. A call of `memcpy` for each was a third of a long list's cost.
+/// Copies a short name as two pieces that overlap. A call of `memcpy` for each name took 33 % of the time to
+/// encode a long list.
 #[inline(always)]
 fn copy_name(name: &[u8], to: &mut [u8]) {
     #[inline(always)]
@@ -263,13 +273,13 @@ fn copy_name(name: &[u8], to: &mut [u8]) {
 #[cold]
 fn java_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
-    let mut of_surrogate = 0;
+    let mut surrogate_bytes_seen = 0;
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
         if !chunk.valid().is_empty() {
-            of_surrogate = 0;
+            surrogate_bytes_seen = 0;
         }
-        of_surrogate = match (of_surrogate, chunk.invalid()) {
+        surrogate_bytes_seen = match (surrogate_bytes_seen, chunk.invalid()) {
             (_, []) => 0,
             (1, [0xa0..=0xbf]) => 2,
             (2, [0x80..=0xbf]) => 0,
@@ -293,7 +303,7 @@ pub fn leading_buffer(bytes: &[u8]) -> Option<&[u8]> {
 mod tests {
     use super::*;
 
-    /// J2: clients tell null from empty.
+    /// J2: clients distinguish null from empty.
     #[test]
     fn null_and_empty_buffers_differ() {
         let mut out = Vec::new();
@@ -305,7 +315,7 @@ mod tests {
         assert_eq!(decoder.remaining(), 0);
     }
 
-    /// Danger: the short ways of copying lose a byte of a name of some length, or leave their zeros after the list.
+    /// Danger: `copy_name` loses a byte at some length, or `put_names` leaves padding after the list.
     #[test]
     fn names_of_every_length_are_written_as_texts() {
         let letters: String = ('a'..='z').cycle().take(700).collect();

@@ -29,8 +29,9 @@ pub const READ_PARTS_MAX: usize = 1 << 17;
 pub const FEWER_PARTS: &str = "fewer parts";
 
 impl OpCode {
-    /// Inside a server and between zkfast servers: the body is a [`KeeperRequest`], which begins with its own operation number.
-    /// No client may send this code, and no Apache server forwards it.
+    /// The internal code of a request whose body is a [`KeeperRequest`], which begins with its own operation
+    /// number. It is used inside a server and between zkfast servers. No client may send it, and no Apache
+    /// server forwards it.
     pub const KEEPER: Self = Self::Error;
 }
 
@@ -121,8 +122,9 @@ impl Filter {
 
 /// How a [`KeeperOperation`] differs from its [`Request`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Extension {
-    /// It does not differ.
+    /// The plain ZooKeeper operation.
     None,
     /// 500, a getChildren2 of some of the children.
     FilteredList(Filter),
@@ -131,34 +133,21 @@ pub enum Extension {
     /// 502, a create that succeeds without effect if the node exists.
     CreateIfNotExists,
     /// 503, a delete of the whole subtree. It fails with NotEmpty if that has more than `limit` nodes, the top included.
-    RemoveRecursive {
-        /// Nodes.
-        limit: u32,
-    },
+    RemoveRecursive { limit: u32 },
     /// 504, a check that also compares the stat. A field of -1 matches any value.
     CheckStat(Stat),
     /// 505, a delete that succeeds without effect if the node is missing, has children or has another version.
     TryRemove,
-    /// 506, a getChildren2 that also returns the children's stats or data.
-    ListWithData {
-        /// As for 500.
-        filter: Filter,
-        /// Whether the reply has the children's stats.
-        stats: bool,
-        /// Whether the reply has the children's data.
-        data: bool,
-    },
+    /// 506, a filtered getChildren2 that also returns the children's `stats` or `data`.
+    ListWithData { filter: Filter, stats: bool, data: bool },
     /// 507, a getChildren that returns the full paths of the first `limit` descendants, breadth first.
-    ListRecursive {
-        /// Paths.
-        limit: u32,
-    },
+    ListRecursive { limit: u32 },
 }
 
-/// One operation, alone or as a part.
+/// One operation, alone or as a part of a multi or multiRead.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeeperOperation<'a> {
-    /// Of the kind that `extension` names. Fields that the extension lacks are -1 or false.
+    /// The ZooKeeper request that `extension` modifies. Fields that the extension lacks are -1 or false.
     pub request: Request<'a>,
     /// The changed rule.
     pub extension: Extension,
@@ -277,7 +266,7 @@ const fn is_read_part(op: OpCode) -> bool {
 /// A request that may use Keeper's additions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum KeeperRequest<'a> {
-    /// An operation that could also be a part.
+    /// A single operation, of a kind that a multi or multiRead may contain.
     Alone(KeeperOperation<'a>),
     /// multi (14): Apache's parts, and 501 to 505.
     Multi(Vec<KeeperOperation<'a>>),
@@ -403,7 +392,7 @@ impl<'a> KeeperReply<'a> {
 mod tests {
     use super::*;
 
-    /// Danger: encoder and decoder agree with each other, but not with ClickHouse.
+    /// Compares with bytes in ClickHouse's layout, because the encoder and decoder could share a mistake.
     #[test]
     fn operations_have_keepers_layout() {
         const PATH: &[u8] = b"\0\0\0\x02/a";

@@ -3,7 +3,7 @@
 //! On the quorum port they come first, and on the election port after the greeting. The server that dialed
 //! sends the first packet.
 
-use crate::jute::{DecodeError, Decoder, Reason};
+use crate::jute::{self, DecodeError, Decoder, Reason};
 use bytes::BufMut;
 
 /// The state of a login. The server that dialed always sends `InProgress`.
@@ -40,8 +40,7 @@ impl<'a> LoginPacket<'a> {
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_slice(&Self::MAGIC);
         out.put_i32(self.status as i32);
-        out.put_i32(self.token.len() as i32);
-        out.put_slice(self.token);
+        jute::put_buffer(out, Some(self.token));
     }
 
     /// The packet with which `bytes` begin, and its length; `None` while it is incomplete.
@@ -83,7 +82,7 @@ mod tests {
         bytes
     }
 
-    /// A27: with what Apache 3.9.3 begins, and a success with a null token.
+    /// A27: the first packet that Apache 3.9.3 sends, and its success packet with a null token.
     #[test]
     fn packets_are_those_of_apache() {
         assert_eq!(
@@ -95,7 +94,7 @@ mod tests {
         assert_eq!(LoginPacket::decode(&success).unwrap(), Some((expected, 16)));
     }
 
-    /// Danger: a peer that reaches the port ends the server, or has it wait for gigabytes.
+    /// Danger: a peer that reaches the port crashes the server, or makes it buffer gigabytes.
     #[test]
     fn a_million_inputs_neither_panic_nor_ask_for_more_than_the_bound() {
         // Knuth's generator of MMIX, with the seed 27.

@@ -30,7 +30,8 @@ pub enum MultiResult<'a> {
     Data(Option<&'a [u8]>, Stat),
     /// getChildren, in a multiRead.
     Children(Vec<Cow<'a, str>>),
-    /// The code of this part: 0 before the failing part, its own code at it, -2 after it.
+    /// The part's error code in a failed multi: 0 before the failing part, the error itself at that part, and
+    /// -2 after it.
     Error(ErrorCode),
 }
 
@@ -38,55 +39,55 @@ fn put_header(out: &mut impl BufMut, kind: OpCode) {
     MultiHeader { kind: kind.to_i32(), done: false, err: 0 }.encode(out);
 }
 
-/// create's result.
+/// Writes create's result.
 pub fn put_created(out: &mut impl BufMut, path: &str) {
     put_header(out, OpCode::Create);
     jute::put_text(out, path);
 }
 
-/// create2's, createContainer's and createTTL's result.
+/// Writes create2's, createContainer's and createTTL's result.
 pub fn put_created_stat(out: &mut impl BufMut, path: &str, stat: &Stat) {
     put_header(out, OpCode::Create2);
     jute::put_text(out, path);
     stat.encode(out);
 }
 
-/// delete's result.
+/// Writes delete's result.
 pub fn put_deleted(out: &mut impl BufMut) {
     put_header(out, OpCode::Delete);
 }
 
-/// setData's result.
+/// Writes setData's result.
 pub fn put_data_set(out: &mut impl BufMut, stat: &Stat) {
     put_header(out, OpCode::SetData);
     stat.encode(out);
 }
 
-/// check's result.
+/// Writes check's result.
 pub fn put_checked(out: &mut impl BufMut) {
     put_header(out, OpCode::Check);
 }
 
-/// getData's result.
+/// Writes getData's result.
 pub fn put_data(out: &mut impl BufMut, data: Option<&[u8]>, stat: &Stat) {
     put_header(out, OpCode::GetData);
     jute::put_buffer(out, data);
     stat.encode(out);
 }
 
-/// getChildren's result.
+/// Writes getChildren's result.
 pub fn put_children<'n>(out: &mut Vec<u8>, names: impl Iterator<Item = &'n str>) {
     put_header(out, OpCode::GetChildren);
     jute::put_names(out, names);
 }
 
-/// A part's code.
+/// Writes a part's error code.
 pub fn put_error(out: &mut impl BufMut, code: ErrorCode) {
     MultiHeader { kind: OpCode::Error.to_i32(), done: false, err: code.0 }.encode(out);
     out.put_i32(code.0);
 }
 
-/// The end of the list.
+/// Writes the end mark of the list.
 pub fn put_end(out: &mut impl BufMut) {
     MultiHeader::END.encode(out);
 }

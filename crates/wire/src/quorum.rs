@@ -1,9 +1,9 @@
 //! Packets of the learner link (rows Q30-Q45, ZooKeeper's `QuorumPacket`): the messages between a leader and
 //! its learners.
 //!
-//! One record, {int type, long zxid, buffer data, vector of ids}, carries twenty meanings. Here each meaning is a
-//! variant with its own fields, so that nobody reads a session's bytes as an epoch. The records lie back to back on
-//! the link, without framing (J7); after a `SNAP` the snapshot follows raw, ended by [`SNAPSHOT_SIGNATURE`] (Q54).
+//! All packets are the same record, {int type, long zxid, buffer data, vector of ids}, whose fields depend on
+//! the type. Here each type is a variant with typed fields. The records follow each other on the link without
+//! framing (J7). After a SNAP the snapshot follows unframed, and ends with [`SNAPSHOT_SIGNATURE`] (Q54).
 
 mod batch;
 mod proposals;
@@ -40,7 +40,7 @@ pub const TAIL: [u8; 4] = [0xff; 4];
 /// Bytes of a packet without data and identities.
 const BARE_BYTES: usize = HEAD_BYTES + TAIL.len();
 
-/// One identity list is bounded: a connection holds a handful, and each costs at least eight bytes.
+/// The limit on a packet's identities. A client has only a few, and each takes at least 8 bytes.
 const IDENTITIES_MAX: usize = 4096;
 
 /// A write that a learner forwards for one of its clients (Q30).
@@ -65,7 +65,7 @@ pub struct LearnerInfo {
     pub server: Option<ServerId>,
     /// [`PROTOCOL_VERSION`], or less from a server older than 3.4.
     pub protocol_version: i32,
-    /// Version of the learner's ensemble configuration; 0 where it did not say.
+    /// Version of the learner's ensemble configuration; 0 if it sent none.
     pub config_version: i64,
     /// Whether it only observes.
     pub observer: bool,
@@ -75,97 +75,49 @@ pub struct LearnerInfo {
 
 /// One packet of the learner link.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Packet {
     /// REQUEST (1), learner to leader.
     Request(Box<ForwardedRequest>),
-    /// PROPOSAL (2), leader to follower: log this and acknowledge.
-    Proposal {
-        /// Its place in the order.
-        zxid: Zxid,
-        /// Header, body and digest: the bytes of the log record.
-        record: Bytes,
-    },
-    /// ACK (3), learner to leader: this is on my disk. With counter 0 it acknowledges NEWLEADER or UPTODATE.
-    Ack {
-        /// The acknowledged zxid.
-        zxid: Zxid,
-    },
-    /// COMMIT (4), leader to follower.
-    Commit {
-        /// The next transaction to apply.
-        zxid: Zxid,
-    },
+    /// PROPOSAL (2), leader to follower. `record` is the log record: header, body and digest.
+    Proposal { zxid: Zxid, record: Bytes },
+    /// ACK (3), learner to leader: `zxid` is durable. With counter 0 it acknowledges NEWLEADER or UPTODATE.
+    Ack { zxid: Zxid },
+    /// COMMIT (4), leader to follower: `zxid` is the next transaction to apply.
+    Commit { zxid: Zxid },
     /// PING (5), both ways.
     Ping {
-        /// The leader's last proposal, or a negative token of a zkfast leader; echoed by the learner.
+        /// The leader's last proposal, or a negative stamp of a zkfast leader; echoed by the learner.
         zxid: Zxid,
         /// From a learner: its touched sessions, see [`touches`].
         touched: Option<Bytes>,
     },
-    /// REVALIDATE (6), learner to leader: is this session alive?
-    RevalidateAsk {
-        /// The session that reconnected.
-        session: SessionId,
-        /// Its timeout, milliseconds.
-        timeout_ms: i32,
-    },
-    /// REVALIDATE (6), leader to learner.
-    RevalidateAnswer {
-        /// The session that was asked about.
-        session: SessionId,
-        /// Whether it is alive, and now owned by this learner.
-        valid: bool,
-    },
-    /// SYNC (7), leader to learner: your oldest pending sync is complete.
+    /// REVALIDATE (6), learner to leader: requests validation of a session whose client has reconnected.
+    RevalidateAsk { session: SessionId, timeout_ms: i32 },
+    /// REVALIDATE (6), leader to learner. If `valid`, the session is alive and this learner now owns it.
+    RevalidateAnswer { session: SessionId, valid: bool },
+    /// SYNC (7), leader to learner: the learner's oldest pending sync is complete.
     Sync,
-    /// INFORM (8), leader to observer: proposed and committed in one.
-    Inform {
-        /// Its place in the order.
-        zxid: Zxid,
-        /// The bytes of the log record.
-        record: Bytes,
-    },
-    /// COMMITANDACTIVATE (9), leader to follower: commit of a reconfiguration.
-    CommitAndActivate {
-        /// The reconfiguration's transaction.
-        zxid: Zxid,
-        /// The designated leader.
-        designated: ServerId,
-    },
-    /// NEWLEADER (10), leader to learner: you have all the history that my epoch starts with.
-    NewLeader {
-        /// The epoch.
-        epoch: Epoch,
-        /// The leader's last seen configuration (Q60).
-        config: Option<Bytes>,
-    },
+    /// INFORM (8), leader to observer: a log record that is committed already.
+    Inform { zxid: Zxid, record: Bytes },
+    /// COMMITANDACTIVATE (9), leader to follower: commits a reconfig, after which `designated` leads.
+    CommitAndActivate { zxid: Zxid, designated: ServerId },
+    /// NEWLEADER (10), leader to learner: the history with which `epoch` starts has been sent. `config` is
+    /// the leader's last seen configuration (Q60).
+    NewLeader { epoch: Epoch, config: Option<Bytes> },
     /// FOLLOWERINFO (11) or OBSERVERINFO (16), learner to leader: the first packet.
     LearnerInfo(LearnerInfo),
-    /// UPTODATE (12), leader to learner: serve.
+    /// UPTODATE (12), leader to learner: the learner may serve clients.
     UpToDate,
-    /// DIFF (13): keep what you have, the rest follows.
-    Diff {
-        /// The last transaction of what follows.
-        zxid: Zxid,
-    },
-    /// TRUNC (14): cut your log after this one.
-    Trunc {
-        /// The last transaction to keep.
-        zxid: Zxid,
-    },
-    /// SNAP (15): forget what you have, a snapshot follows raw on the link.
-    Snap {
-        /// The last transaction that the snapshot holds for sure.
-        zxid: Zxid,
-    },
-    /// LEADERINFO (17), leader to learner: the epoch that I propose.
-    LeaderInfo {
-        /// The proposed epoch.
-        epoch: Epoch,
-        /// [`PROTOCOL_VERSION`].
-        protocol_version: i32,
-    },
-    /// ACKEPOCH (18), learner to leader: I shall follow nobody older.
+    /// DIFF (13): the learner keeps its log, and the transactions through `zxid` follow.
+    Diff { zxid: Zxid },
+    /// TRUNC (14): the learner must truncate its log after `zxid`.
+    Trunc { zxid: Zxid },
+    /// SNAP (15): a snapshot follows unframed on the link. It has at least the transactions through `zxid`.
+    Snap { zxid: Zxid },
+    /// LEADERINFO (17), leader to learner: the proposed epoch, and the leader's [`PROTOCOL_VERSION`].
+    LeaderInfo { epoch: Epoch, protocol_version: i32 },
+    /// ACKEPOCH (18), learner to leader: a promise to follow no leader of an older epoch.
     AckEpoch {
         /// The learner's last logged transaction.
         last: Zxid,
@@ -173,15 +125,8 @@ pub enum Packet {
         /// counted again (Q44).
         current_epoch: Option<Epoch>,
     },
-    /// INFORMANDACTIVATE (19), leader to observer: a reconfiguration, proposed and committed in one.
-    InformAndActivate {
-        /// Its place in the order.
-        zxid: Zxid,
-        /// The designated leader.
-        designated: ServerId,
-        /// The bytes of the log record.
-        record: Bytes,
-    },
+    /// INFORMANDACTIVATE (19), leader to observer: an INFORM of a reconfig, after which `designated` leads.
+    InformAndActivate { zxid: Zxid, designated: ServerId, record: Bytes },
 }
 
 mod kind {
@@ -225,7 +170,7 @@ pub fn proposal_head(zxid: Zxid, record_bytes: usize) -> [u8; HEAD_BYTES] {
     head(kind::PROPOSAL, zxid, record_bytes)
 }
 
-/// The same for an INFORM.
+/// As [`proposal_head`], for an INFORM.
 ///
 /// # Panics
 /// If the record is 2 GiB or longer.
@@ -296,8 +241,8 @@ const fn epoch_zxid(epoch: Epoch) -> Zxid {
 }
 
 impl Packet {
-    /// Whether sessions depend on it arriving soon. Such packets keep their order among themselves, and may overtake all
-    /// others that were sent after UPTODATE.
+    /// Whether sessions could expire if this packet were delayed. Such packets keep their order among
+    /// themselves, and may overtake all others that were sent after UPTODATE.
     pub const fn is_heartbeat(&self) -> bool {
         matches!(
             self,
@@ -362,9 +307,10 @@ impl Packet {
         }
     }
 
-    /// Reads the packet at the start of `bytes`, sharing its data with them, and says how many bytes it took.
+    /// Reads the packet at the start of `bytes`, sharing its data with them, and returns it with its length.
     ///
-    /// `Ok(None)` asks for more bytes: the link has no frames, so a packet ends where its fields end.
+    /// `Ok(None)` means that the packet is incomplete: the link has no frames, so a packet ends where its
+    /// fields end.
     ///
     /// # Errors
     /// A data length beyond `data_bytes_max` is refused before it is waited for; so is an unknown type, and data that
@@ -384,7 +330,8 @@ impl ForwardedRequest {
     /// The op number of sync, which a leader answers with SYNC instead of a transaction.
     pub const SYNC: i32 = 9;
 
-    /// The op number with which a zkfast observer master has a zkfast leader order the error SESSION_MOVED for this session and cxid.
+    /// The op number by which a zkfast observer master makes a zkfast leader fail a request. The leader
+    /// orders the error SESSION_MOVED for this session and cxid.
     pub const MOVED: i32 = -118;
 
     fn encode(&self, out: &mut impl BufMut) {
@@ -442,7 +389,7 @@ impl LearnerInfo {
         put_with(kind, epoch_zxid(self.accepted_epoch), &data, out);
     }
 
-    /// Servers of 3.3 sent nothing or 8 bytes, early 3.4 sent 12.
+    /// Trailing fields are optional: ZooKeeper 3.3 sent nothing or 8 bytes, early 3.4 sent 12.
     fn decode(observer: bool, zxid: Zxid, data: &[u8]) -> Result<Self, DecodeError> {
         let mut decoder = Decoder::new(data);
         let mut info = Self {
@@ -481,7 +428,7 @@ pub fn put_touch(session: SessionId, timeout_ms: i32, out: &mut impl BufMut) {
     out.put_i32(timeout_ms);
 }
 
-/// The record as it lies on the link, before its type gives it a meaning.
+/// A `QuorumPacket` whose fields have not been interpreted by its type yet.
 struct Raw {
     kind: i32,
     zxid: Zxid,
@@ -528,14 +475,13 @@ impl Raw {
         };
         let mut identities = Vec::new();
         for _ in 0..count {
-            // Completeness first, so that a missing byte is not taken for a wrong one.
+            // Check that both strings have arrived, so that incomplete input is not reported as malformed.
             let mut ahead = decoder.clone();
             for _ in 0..2 {
                 if ahead.remaining() < 4 {
                     return Ok(None);
                 }
-                let length = ahead.i32("Id")?;
-                let Ok(length) = usize::try_from(length.max(0)) else { unreachable!("not negative") };
+                let length = ahead.i32("Id")?.max(0) as usize;
                 if length > part_bytes_max {
                     return Err(ahead.error("Id", Reason::Length(length as i32)));
                 }
@@ -625,6 +571,7 @@ impl Raw {
         })
     }
 
+    /// Takes the packet's data, which must not be null.
     fn required(&mut self, expected: &'static str) -> Result<Bytes, DecodeError> {
         self.data.take().ok_or(DecodeError { expected, offset: HEAD_BYTES - 4, reason: Reason::Null })
     }

@@ -22,7 +22,7 @@ use std::borrow::Cow;
 pub struct ReplyHeader {
     /// The request's xid, or -1 for a notification.
     pub xid: Xid,
-    /// Last transaction that the server had processed (C16).
+    /// Last transaction that the server had applied (C16).
     pub zxid: Zxid,
     /// 0, or why there is no body.
     pub err: ErrorCode,
@@ -59,7 +59,7 @@ pub fn write(out: &mut Vec<u8>, header: ReplyHeader, body: impl FnOnce(&mut Vec<
     });
 }
 
-/// getData's body, and reconfig's.
+/// Writes the body of a getData or reconfig reply.
 pub fn put_data(out: &mut impl BufMut, data: Option<&[u8]>, stat: &Stat) {
     jute::put_buffer(out, data);
     stat.encode(out);
@@ -74,7 +74,7 @@ pub struct ClientInfo<'a> {
     pub user: Cow<'a, str>,
 }
 
-/// whoAmI's body (OP29).
+/// Writes the body of a whoAmI reply (OP29).
 pub fn put_client_infos<'n>(out: &mut Vec<u8>, infos: impl ExactSizeIterator<Item = Id<'n>>) {
     jute::put_count(out, infos.len());
     for info in infos {
@@ -105,7 +105,7 @@ pub enum Reply<'a> {
     Count(i32),
     /// multi, multiRead.
     Multi(Vec<MultiResult<'a>>),
-    /// addWatch (OP28): the four bytes must be there.
+    /// addWatch (OP28): an error code, which the body must have even on success.
     Code(ErrorCode),
     /// sasl.
     Token(Option<&'a [u8]>),
@@ -167,7 +167,7 @@ impl<'a> Reply<'a> {
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Empty => {}
-            Self::Path(path) => jute::put_buffer(out, path.as_ref().map(|path| path.as_bytes())),
+            Self::Path(path) => jute::put_string(out, path.as_deref()),
             Self::PathStat(path, stat) => {
                 jute::put_text(out, path);
                 stat.encode(out);
@@ -175,10 +175,7 @@ impl<'a> Reply<'a> {
             Self::Stat(stat) => stat.encode(out),
             Self::Data(data, stat) => put_data(out, *data, stat),
             Self::Acl(acl, stat) => {
-                match acl {
-                    Some(acl) => Acl::encode_list(acl, out),
-                    None => out.put_i32(-1),
-                }
+                Acl::encode_nullable_list(acl.as_deref(), out);
                 stat.encode(out);
             }
             Self::Names(names) => put_names(out, names.iter().map(AsRef::as_ref)),

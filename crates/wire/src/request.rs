@@ -198,7 +198,7 @@ pub struct MultiHeader {
     pub kind: i32,
     /// No part follows.
     pub done: bool,
-    /// Error of this part; -1 where none is meant.
+    /// Error of this part; -1 in requests and in the end mark.
     pub err: i32,
 }
 
@@ -251,7 +251,8 @@ macro_rules! not_a_write {
     };
 }
 
-/// The same for the writes that no client addresses to a znode: sessions, the membership, and the reaping of containers.
+/// A pattern for the writes that no client addresses to a znode: sessions, reconfig, and the removal of
+/// containers.
 #[macro_export]
 macro_rules! system_write {
     () => {
@@ -303,8 +304,8 @@ impl<'a> Request<'a> {
                 members: decoder.string("ReconfigRequest.newMembers")?,
                 config_id: decoder.i64("ReconfigRequest.curConfigId")?,
             }),
-            OpCode::CheckWatches => Self::CheckWatches(watched(decoder)?, decoder.i32("watcher type")?),
-            OpCode::RemoveWatches => Self::RemoveWatches(watched(decoder)?, decoder.i32("watcher type")?),
+            OpCode::CheckWatches => Self::CheckWatches(watch_path(decoder)?, decoder.i32("watcher type")?),
+            OpCode::RemoveWatches => Self::RemoveWatches(watch_path(decoder)?, decoder.i32("watcher type")?),
             OpCode::Auth => {
                 decoder.i32("AuthPacket.type")?;
                 Self::Auth(AuthRequest {
@@ -315,26 +316,27 @@ impl<'a> Request<'a> {
             OpCode::SetWatches | OpCode::SetWatches2 => {
                 let relative_zxid = Zxid(decoder.i64("SetWatches.relativeZxid")?);
                 let mut is_cut = false;
-                let mut one_shot = |decoder: &mut Decoder<'a>, expected| -> Result<_, DecodeError> {
+                let mut read_one_shot = |decoder: &mut Decoder<'a>, expected| -> Result<_, DecodeError> {
                     let (paths, found_null) = one_shot_paths(decoder, expected)?;
                     let paths = if is_cut { Vec::new() } else { paths };
                     is_cut |= found_null;
                     Ok(paths)
                 };
-                let data = one_shot(decoder, "SetWatches.dataWatches")?;
-                let exist = one_shot(decoder, "SetWatches.existWatches")?;
-                let child = one_shot(decoder, "SetWatches.childWatches")?;
-                let mut lasting = |decoder: &mut Decoder<'a>, expected| -> Result<_, DecodeError> {
+                let data = read_one_shot(decoder, "SetWatches.dataWatches")?;
+                let exist = read_one_shot(decoder, "SetWatches.existWatches")?;
+                let child = read_one_shot(decoder, "SetWatches.childWatches")?;
+                let mut read_persistent = |decoder: &mut Decoder<'a>, expected| -> Result<_, DecodeError> {
                     if op == OpCode::SetWatches {
                         return Ok(Vec::new());
                     }
                     let paths = persistent_paths(decoder, expected)?;
-                    let done = if is_cut { None } else { paths };
-                    is_cut |= done.is_none();
-                    Ok(done.unwrap_or_default())
+                    let kept = if is_cut { None } else { paths };
+                    is_cut |= kept.is_none();
+                    Ok(kept.unwrap_or_default())
                 };
-                let persistent = lasting(decoder, "SetWatches2.persistentWatches")?;
-                let persistent_recursive = lasting(decoder, "SetWatches2.persistentRecursiveWatches")?;
+                let persistent = read_persistent(decoder, "SetWatches2.persistentWatches")?;
+                let persistent_recursive =
+                    read_persistent(decoder, "SetWatches2.persistentRecursiveWatches")?;
                 Self::SetWatches(SetWatchesRequest {
                     relative_zxid,
                     data,
@@ -350,7 +352,7 @@ impl<'a> Request<'a> {
             OpCode::GetAllChildrenNumber => {
                 Self::GetAllChildrenNumber(decoder.text("GetAllChildrenNumberRequest.path")?)
             }
-            OpCode::AddWatch => Self::AddWatch(watched(decoder)?, decoder.i32("AddWatchRequest.mode")?),
+            OpCode::AddWatch => Self::AddWatch(watch_path(decoder)?, decoder.i32("AddWatchRequest.mode")?),
             OpCode::WhoAmI => Self::WhoAmI,
             OpCode::CreateSession => Self::CreateSession(decoder.i32("CreateSession.timeOut")?),
             OpCode::CloseSession => Self::CloseSession,
@@ -402,7 +404,7 @@ impl Request<'_> {
             Self::Create(_, create) => {
                 jute::put_text(out, &create.path);
                 jute::put_buffer(out, create.data);
-                put_acl(out, create.acl.as_deref());
+                Acl::encode_nullable_list(create.acl.as_deref(), out);
                 out.put_i32(create.flags);
                 if let Some(ttl_ms) = create.ttl_ms {
                     out.put_i64(ttl_ms);
@@ -428,10 +430,10 @@ impl Request<'_> {
             Self::GetAcl(path) | Self::GetAllChildrenNumber(path) => jute::put_text(out, path),
             Self::SetAcl(request) => {
                 jute::put_text(out, &request.path);
-                put_acl(out, request.acl.as_deref());
+                Acl::encode_nullable_list(request.acl.as_deref(), out);
                 out.put_i32(request.version);
             }
-            Self::Sync(path) | Self::GetEphemerals(path) => put_string(out, path.as_deref()),
+            Self::Sync(path) | Self::GetEphemerals(path) => jute::put_string(out, path.as_deref()),
             Self::Ping | Self::WhoAmI | Self::CloseSession => {}
             Self::Multi(parts) | Self::MultiRead(parts) => {
                 for part in parts {
@@ -441,9 +443,9 @@ impl Request<'_> {
                 MultiHeader::END.encode(out);
             }
             Self::Reconfig(request) => {
-                put_string(out, request.joining.as_deref());
-                put_string(out, request.leaving.as_deref());
-                put_string(out, request.members.as_deref());
+                jute::put_string(out, request.joining.as_deref());
+                jute::put_string(out, request.leaving.as_deref());
+                jute::put_string(out, request.members.as_deref());
                 out.put_i64(request.config_id);
             }
             Self::CheckWatches(path, value)
@@ -459,12 +461,12 @@ impl Request<'_> {
             }
             Self::SetWatches(request) => {
                 out.put_i64(request.relative_zxid.0);
-                put_texts(out, &request.data);
-                put_texts(out, &request.exist);
-                put_texts(out, &request.child);
+                jute::put_texts(out, &request.data);
+                jute::put_texts(out, &request.exist);
+                jute::put_texts(out, &request.child);
                 if request.has_persistent() {
-                    put_texts(out, &request.persistent);
-                    put_texts(out, &request.persistent_recursive);
+                    jute::put_texts(out, &request.persistent);
+                    jute::put_texts(out, &request.persistent_recursive);
                 }
             }
             Self::Sasl(token) => jute::put_buffer(out, *token),
@@ -481,24 +483,6 @@ impl Request<'_> {
     }
 }
 
-fn put_string(out: &mut Vec<u8>, text: Option<&str>) {
-    jute::put_buffer(out, text.map(str::as_bytes));
-}
-
-fn put_texts(out: &mut Vec<u8>, texts: &[Cow<'_, str>]) {
-    jute::put_count(out, texts.len());
-    for text in texts {
-        jute::put_text(out, text);
-    }
-}
-
-fn put_acl(out: &mut Vec<u8>, acl: Option<&[Acl<'_>]>) {
-    match acl {
-        Some(acl) => Acl::encode_list(acl, out),
-        None => out.put_i32(-1),
-    }
-}
-
 impl SetWatchesRequest<'_> {
     /// Whether only setWatches2 can carry this request; clients send setWatches otherwise (W21).
     fn has_persistent(&self) -> bool {
@@ -507,7 +491,7 @@ impl SetWatchesRequest<'_> {
 }
 
 /// Reads the path of a watch. Java accepts null there, so null becomes a path that no node can have.
-fn watched<'a>(decoder: &mut Decoder<'a>) -> Result<Cow<'a, str>, DecodeError> {
+fn watch_path<'a>(decoder: &mut Decoder<'a>) -> Result<Cow<'a, str>, DecodeError> {
     Ok(decoder.string("a watched path")?.unwrap_or(Cow::Borrowed("\0")))
 }
 
@@ -535,7 +519,7 @@ fn persistent_paths<'a>(
     expected: &'static str,
 ) -> Result<Option<Vec<Cow<'a, str>>>, DecodeError> {
     let Some(count) = decoder.count(4, expected)? else { return Ok(None) };
-    (0..count).map(|_| watched(decoder)).collect::<Result<_, _>>().map(Some)
+    (0..count).map(|_| watch_path(decoder)).collect::<Result<_, _>>().map(Some)
 }
 
 /// Reads the parts of a multi up to its end mark.

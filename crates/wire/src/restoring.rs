@@ -11,8 +11,9 @@ const COUNTER_SCHEME: &str = "zkfast-counter";
 /// No valid path begins with two slashes.
 const INCARNATION_PREFIX: &str = "//zkfast-same:";
 
-/// As the last entry of a create's ACL: the create leaves its parent's sequence counter at `counter` or
-/// above. The entry is not stored. Other leaders return InvalidACL.
+/// Builds an ACL entry that sets a sequence counter. If it is the last entry of a create's ACL, the create
+/// raises its parent's counter to at least `counter`. The entry is not stored. A leader without this
+/// extension returns InvalidACL.
 pub fn counter_entry(counter: u32) -> Acl<'static> {
     Acl { perms: Perms(0), id: Id::new(COUNTER_SCHEME, &counter.to_string()).into_owned() }
 }
@@ -25,8 +26,9 @@ pub fn split_counter<'l, 'a>(acl: &'l [Acl<'a>]) -> Option<(&'l [Acl<'a>], i32)>
     Some((rest, counter))
 }
 
-/// As the path of a check: the check fails with BadVersion if the znode was deleted and created again, which
-/// its version does not show. Other leaders return BadArguments.
+/// One incarnation of a znode, encoded as the path of a check. The check fails with BadVersion if the znode
+/// was deleted and created again, which its version does not show. A leader without this extension returns
+/// BadArguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ZnodeIncarnation<'a> {
     /// The znode's path on the server.

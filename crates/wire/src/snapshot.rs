@@ -8,16 +8,18 @@ use crate::jute::{DecodeError, Reason};
 
 /// Session id and timeout.
 const SESSION_BYTES: u64 = 12;
-/// The number of an ACL.
+/// The id of an ACL in the snapshot's ACL table.
 const LIST_ID_BYTES: u64 = 8;
 /// The permissions of an entry of an ACL.
 const PERMISSIONS_BYTES: u64 = 4;
-/// The size of the fields after the data of a node: the number of its ACL and its stat.
+/// The size of the fields after the data of a node: the id of its ACL and its stat.
 const NODE_TAIL_BYTES: u64 = 8 + 60;
 
-/// The field that is read next.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The length or count that is read next. A snapshot has sessions, then ACLs (`Lists`) with their entries,
+/// then nodes until the path `/`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Field {
+    #[default]
     Sessions,
     Lists,
     Entries,
@@ -31,24 +33,18 @@ enum Field {
 }
 
 /// Finds the end of a snapshot in a stream of bytes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct SnapshotExtent {
     field: Field,
     /// Bytes to skip before that field.
     skip: u64,
     /// The bytes of the field's length or count that were read so far, and their value.
-    have: u8,
+    length_bytes_read: u8,
     value: u32,
     lists_left: u32,
     entries_left: u32,
     /// Bytes of the snapshot so far.
     offset: u64,
-}
-
-impl Default for SnapshotExtent {
-    fn default() -> Self {
-        Self { field: Field::Sessions, skip: 0, have: 0, value: 0, lists_left: 0, entries_left: 0, offset: 0 }
-    }
 }
 
 impl SnapshotExtent {
@@ -83,10 +79,10 @@ impl SnapshotExtent {
                 continue;
             }
             self.value = (self.value << 8) | u32::from(byte);
-            self.have += 1;
-            if self.have == 4 {
+            self.length_bytes_read += 1;
+            if self.length_bytes_read == 4 {
                 let number = self.value as i32;
-                (self.have, self.value) = (0, 0);
+                (self.length_bytes_read, self.value) = (0, 0);
                 self.take(number).map_err(|reason| self.error(at, reason))?;
             }
         }
@@ -110,6 +106,7 @@ impl SnapshotExtent {
         DecodeError { expected, offset, reason }
     }
 
+    /// Handles a complete length or count, and chooses the next field.
     fn take(&mut self, number: i32) -> Result<(), Reason> {
         // -1 is null, which counts as empty. A path must not be null.
         let length = match u32::try_from(number) {
@@ -219,7 +216,7 @@ mod tests {
         out
     }
 
-    /// Danger: packets after a snapshot are taken for its nodes, or its last nodes for packets.
+    /// Danger: packets after a snapshot are read as its nodes, or its last nodes as packets.
     #[test]
     fn snapshot_end_is_found_for_any_chunk_size() {
         let mut stream = snapshot();

@@ -6,6 +6,7 @@
 use crate::{
     acl::Acl,
     error::ErrorCode,
+    frame,
     ids::{SessionId, Zxid},
     jute::{self, DecodeError, Decoder, Reason},
     op::OpCode,
@@ -92,9 +93,10 @@ pub struct CreateTxn<'a> {
     pub path: Cow<'a, str>,
     /// Data; null is kept as null (T5).
     pub data: Option<&'a [u8]>,
-    /// Access control list after fix-up.
+    /// The ACL after the leader has expanded `auth` entries (Apache's `fixupACL`).
     pub acl: Vec<Acl<'a>>,
-    /// The parent's raw cversion after this creation; -1 in logs of 3.3 and before: count up by one.
+    /// The parent's raw cversion after this creation; -1 in logs of ZooKeeper 3.3 and before, which means to
+    /// increment it.
     pub parent_cversion: i32,
     /// The kind of creation, with its own fields.
     pub mode: CreateTxnMode,
@@ -102,74 +104,47 @@ pub struct CreateTxn<'a> {
 
 /// The transaction types that create a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum CreateTxnMode {
-    /// create (1): owned by the header's session if `ephemeral`.
-    Create {
-        /// Owned by the session of the header.
-        ephemeral: bool,
-    },
-    /// create2 (15): the same, the reply has a stat.
-    Create2 {
-        /// Owned by the session of the header.
-        ephemeral: bool,
-    },
+    /// create (1). An ephemeral node is owned by the session in the header.
+    Create { ephemeral: bool },
+    /// create2 (15): a create whose reply has a stat.
+    Create2 { ephemeral: bool },
     /// createContainer (19).
     Container,
     /// createTTL (21).
-    Ttl {
-        /// Time to live, milliseconds.
-        ttl_ms: i64,
-    },
+    Ttl { ttl_ms: i64 },
 }
 
 /// A transaction body.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Txn<'a> {
     /// create, create2, createContainer, createTTL.
     Create(CreateTxn<'a>),
     /// delete (2).
-    Delete {
-        /// Node to remove.
-        path: Cow<'a, str>,
-    },
-    /// deleteContainer (20), by the reaper.
-    DeleteContainer {
-        /// Node to remove.
-        path: Cow<'a, str>,
-    },
+    Delete { path: Cow<'a, str> },
+    /// deleteContainer (20): the server removes an empty container or an expired TTL node.
+    DeleteContainer { path: Cow<'a, str> },
     /// setData (5).
     SetData(SetDataTxn<'a>),
     /// reconfig (16): setData of /zookeeper/config.
     Reconfig(SetDataTxn<'a>),
-    /// setACL (7).
-    SetAcl {
-        /// Node.
-        path: Cow<'a, str>,
-        /// The new list.
-        acl: Vec<Acl<'a>>,
-        /// The new aversion.
-        version: i32,
-    },
-    /// check (13), only inside a multi; ignored on apply.
-    Check {
-        /// Node.
-        path: Cow<'a, str>,
-        /// The checked version + 1.
-        version: i32,
-    },
-    /// createSession (-10).
-    CreateSession {
-        /// Negotiated timeout in milliseconds.
-        timeout_ms: i32,
-    },
+    /// setACL (7). `version` is the new aversion.
+    SetAcl { path: Cow<'a, str>, acl: Vec<Acl<'a>>, version: i32 },
+    /// check (13), only inside a multi; ignored on apply. `version` is the checked version + 1.
+    Check { path: Cow<'a, str>, version: i32 },
+    /// createSession (-10), with the negotiated timeout.
+    CreateSession { timeout_ms: i32 },
     /// closeSession (-11).
     CloseSession {
-        /// Ephemerals that the leader decided to remove; `None` in logs written before 3.6 or with the list off.
+        /// Ephemerals that the leader decided to remove; `None` in logs written before 3.6 or with
+        /// `closeSessionTxn.enabled=false`.
         paths: Option<Vec<Cow<'a, str>>>,
     },
     /// multi (14). If any part is an error, nothing is applied (T34).
     Multi(Vec<Txn<'a>>),
-    /// error (-1): no effect but the zxid.
+    /// error (-1): a failed request, which only uses up a zxid.
     Error(ErrorCode),
 }
 
@@ -380,22 +355,13 @@ impl<'a> Txn<'a> {
             }
             Self::CreateSession { timeout_ms } => out.put_i32(*timeout_ms),
             Self::CloseSession { paths: None } => {}
-            Self::CloseSession { paths: Some(paths) } => {
-                jute::put_count(out, paths.len());
-                for path in paths {
-                    jute::put_text(out, path);
-                }
-            }
+            Self::CloseSession { paths: Some(paths) } => jute::put_texts(out, paths),
             Self::Multi(parts) => {
                 jute::put_count(out, parts.len());
                 for part in parts {
                     out.put_i32(part.kind().to_i32());
-                    // The length is known once the body is written: leave room and fill it in.
-                    let length_at = out.len();
-                    out.put_i32(0);
-                    part.encode_body(out);
-                    let length = i32::try_from(out.len() - length_at - 4).expect("bounded by jute.maxbuffer");
-                    out[length_at..length_at + 4].copy_from_slice(&length.to_be_bytes());
+                    // A jute buffer has the layout of a frame.
+                    frame::write(out, |out| part.encode_body(out));
                 }
             }
             Self::Error(code) => out.put_i32(code.0),
@@ -403,7 +369,8 @@ impl<'a> Txn<'a> {
     }
 }
 
-/// Validates a body that is not a multi.
+/// Validates a body that is not a multi. Common bodies are checked by their lengths alone, without field
+/// names for errors. Any other body, or an invalid one, is decoded in full.
 #[inline(always)]
 fn validate_body(kind: OpCode, decoder: Decoder<'_>) -> Result<(), DecodeError> {
     let mut ahead = decoder.clone();

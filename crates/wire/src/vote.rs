@@ -3,7 +3,7 @@
 
 use crate::{
     ids::{Epoch, ServerId, Zxid},
-    jute::{DecodeError, Decoder, Reason},
+    jute::{self, DecodeError, Decoder, Reason},
 };
 use bytes::{BufMut, Bytes};
 
@@ -11,13 +11,13 @@ use bytes::{BufMut, Bytes};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum ServerState {
     /// Searching for a leader.
-    Looking,
+    Looking = 0,
     /// Following one, with a vote of its own.
-    Following,
+    Following = 1,
     /// Leading.
-    Leading,
+    Leading = 2,
     /// Following one, without a vote.
-    Observing,
+    Observing = 3,
 }
 
 impl ServerState {
@@ -28,15 +28,6 @@ impl ServerState {
             2 => Some(Self::Leading),
             3 => Some(Self::Observing),
             _ => None,
-        }
-    }
-
-    const fn to_i32(self) -> i32 {
-        match self {
-            Self::Looking => 0,
-            Self::Following => 1,
-            Self::Leading => 2,
-            Self::Observing => 3,
         }
     }
 }
@@ -67,21 +58,22 @@ impl Notification {
     pub const HEAD_BYTES: usize = 44;
     /// A message on the election port is at most this long (Q15).
     pub const MESSAGE_BYTES_MAX: usize = 524_288;
+    /// The lengths of the messages of ZooKeeper 3.3 and 3.4.
+    const V3_3_BYTES: usize = 28;
+    const V3_4_BYTES: usize = 40;
 
     /// Writes the message, without the length that frames it.
     ///
     /// # Panics
     /// If the configuration is 2 GiB or longer.
     pub fn encode(&self, out: &mut impl BufMut) {
-        out.put_i32(self.state.to_i32());
+        out.put_i32(self.state as i32);
         out.put_i64(self.leader.0);
         out.put_i64(self.zxid.0);
         out.put_i64(self.election_epoch);
         out.put_i64(self.peer_epoch.0);
         out.put_i32(Self::VERSION);
-        let config = self.config.as_deref().unwrap_or_default();
-        out.put_i32(i32::try_from(config.len()).expect("a configuration is shorter than 2 GiB"));
-        out.put_slice(config);
+        jute::put_buffer(out, Some(self.config.as_deref().unwrap_or_default()));
     }
 
     /// Reads a message of the present format (44 bytes and more), of 3.4 (40 bytes) or of 3.3 (28 bytes).
@@ -98,11 +90,11 @@ impl Notification {
         let election_epoch = decoder.i64("Notification.electionEpoch")?;
         let mut notification =
             Self { state, leader, zxid, election_epoch, peer_epoch: zxid.epoch(), version: 0, config: None };
-        if bytes.len() == 28 {
+        if bytes.len() == Self::V3_3_BYTES {
             return Ok(notification);
         }
         notification.peer_epoch = Epoch(decoder.i64("Notification.peerEpoch")?);
-        if bytes.len() == 40 {
+        if bytes.len() == Self::V3_4_BYTES {
             return Ok(notification);
         }
         notification.version = decoder.i32("Notification.version")?;
@@ -146,14 +138,15 @@ impl Greeting {
         let text = self.addresses.join("|");
         out.put_i64(format);
         out.put_i64(self.server.map_or(i64::MAX, |server| server.0));
-        out.put_i32(i32::try_from(text.len()).expect("addresses are shorter than 2 GiB"));
-        out.put_slice(text.as_bytes());
+        jute::put_text(out, &text);
     }
 
-    /// Reads the greeting at the start of `bytes` and says how many bytes it took; `Ok(None)` asks for more.
+    /// Reads the greeting at the start of `bytes` and returns it with its length; `Ok(None)` if it is
+    /// incomplete.
     ///
     /// # Errors
-    /// An unknown format, and a text that is empty or longer than [`Greeting::ADDRESS_BYTES_MAX`]: close.
+    /// An unknown format, and a text that is empty or longer than [`Greeting::ADDRESS_BYTES_MAX`]. The caller
+    /// then closes the connection.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, DecodeError> {
         let mut decoder = Decoder::new(bytes);
         if decoder.remaining() < 8 {
@@ -211,8 +204,8 @@ mod tests {
         (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
     }
 
-    /// Q10, Q19: the numbers are written by hand. Danger: our own servers elect each other, and no server of Apache's
-    /// understands them.
+    /// Q10, Q19: the numbers are written by hand. Danger: zkfast servers understand each other, but Apache's
+    /// servers do not understand them.
     #[test]
     fn a_notification_is_byte_for_byte_apaches() {
         use ServerState::{Following, Leading, Looking, Observing};
@@ -301,7 +294,7 @@ mod tests {
         }
     }
 
-    /// Q12. Danger: a server of 3.4 is shut out, or a stranger's length is believed.
+    /// Q12. Danger: a ZooKeeper 3.4 server is refused, or an invalid length is trusted.
     #[test]
     fn greetings_of_old_servers_and_of_strangers() {
         let old = Greeting { server: Some(ServerId(7)), addresses: Vec::new() };

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use std::ops::{BitOr, BitOrAssign};
 
 /// A set of flags. It is empty for an Apache server.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Capabilities(u64);
 
 impl Capabilities {
@@ -19,8 +19,8 @@ impl Capabilities {
     pub const NONE: Self = Self(0);
     /// Either end: a zkfast server, which accepts PINGs during the handshake.
     pub const ZKFAST: Self = Self(1);
-    /// Leader: it logs session moves, and changes a learner's role on the open link. A master passes its
-    /// leader's flag on.
+    /// Leader: it logs a transaction when a session moves to another server, and changes a learner's role on
+    /// the open link. A master passes its leader's flag on.
     pub const RECORDS_MOVES: Self = Self(1 << 1);
     /// The leader's end of the link is a follower that relays for observers.
     pub const OBSERVER_MASTER: Self = Self(1 << 2);

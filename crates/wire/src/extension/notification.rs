@@ -1,12 +1,14 @@
 //! The additions to a notification on the election port.
 //!
-//! The configuration may end with comments, in this order: the former lines, the sender's health, and one
-//! [`Remark`]. The announcement of probes follows the configuration, inside the frame.
+//! The configuration text may end with comments, which Apache ignores. In order, they are the sender's former
+//! `server` lines during a rolling edit, the health of its data, and one [`Remark`]. After the configuration,
+//! still inside the frame, the sender may announce that it accepts *probes*: test connections to its quorum
+//! port.
 
 use crate::{Epoch, Notification, ServerId};
 use bytes::Bytes;
 
-/// Later releases may append further bytes.
+/// The announcement of probes. Later releases may append further bytes.
 const ACCEPTS_PROBES: &[u8] = b"#accepts-probes";
 
 /// Appends to an encoded notification that its sender accepts probes, if the message still fits into a frame.
@@ -24,6 +26,7 @@ pub fn has_probe_announcement(message: &[u8], notification: &Notification) -> bo
     message.get(end_of(notification)..).is_some_and(|rest| rest.starts_with(ACCEPTS_PROBES))
 }
 
+/// The encoded length of a notification.
 fn end_of(notification: &Notification) -> usize {
     Notification::HEAD_BYTES + notification.config.as_ref().map_or(0, |config| config.len())
 }
@@ -69,12 +72,12 @@ pub struct Leadership {
     pub epoch: Epoch,
 }
 
-/// An addition to a notification.
+/// A message about a silent or slow leader, in the last comment of a notification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Remark {
-    /// The sender follows this leader, and misses it.
+    /// The sender follows this leader, but their link is silent.
     Missed(Leadership),
-    /// A quorum has missed this leader.
+    /// A quorum has lost contact with this leader, so its epoch is over.
     Deposed(Leadership),
     /// A follower measures the round trip to another one. The value is its clock.
     Probe(u64),

@@ -1,9 +1,12 @@
-//! The PINGs with a zxid that no transaction has: a [`PeerExtension`] above all real zxids, a stamp below
-//! them.
+//! zkfast's messages inside PING packets. Their zxids are ones that no transaction has.
+//!
+//! A zxid above all real ones selects a [`PeerExtension`], whose fields are the PING's data. A negative zxid
+//! carries a *stamp*: the number by which a leader matches replies to its PINGs.
 
 use crate::{Packet, Zxid};
 use bytes::Bytes;
 
+/// The zxid of each kind of message. Messages with the same zxid differ in their data.
 const REPAIR: i64 = i64::MAX;
 const FLAGS: i64 = i64::MAX - 1;
 const HEARTBEAT: i64 = i64::MAX - 2;
@@ -13,11 +16,11 @@ const BRAKING: i64 = i64::MAX - 5;
 const DISK_REPORT: i64 = i64::MAX - 6;
 const MEMORY: i64 = i64::MAX - 7;
 
-/// The int after the long of a `REPAIR` message.
+/// The tag after the first 8 bytes of a `REPAIR` message: a digest report, or an order to repair.
 const REPORT: &[u8] = &2_i32.to_be_bytes();
 const ORDER: &[u8] = &3_i32.to_be_bytes();
 
-/// From the leader to a learner that has subscribed.
+/// The leader's periodic message to each learner that has sent [`PeerExtension::Subscribe`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Heartbeat {
     /// The leader's clock, which the follower echoes.
@@ -38,7 +41,7 @@ pub enum DiskState {
     Working = 0,
     /// The log's disk has no space for another log file.
     Full = 1,
-    /// A write to one of them has not completed for syncLimit.
+    /// A write to a disk has not completed for syncLimit.
     Hung = 2,
 }
 
@@ -138,7 +141,7 @@ impl PeerExtension {
     }
 }
 
-/// The zxid of a leader's PING with this stamp. Learners of every kind echo it, and read nothing into it.
+/// The zxid of a leader's PING with this stamp. All learners, also Apache's, echo it unchanged.
 #[inline]
 pub const fn stamp_zxid(stamp: u64) -> Zxid {
     Zxid(i64::MIN + stamp.cast_signed())

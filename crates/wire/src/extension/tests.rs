@@ -74,7 +74,7 @@ fn flags_ping_carries_all_flags() {
     }
 }
 
-/// A learner of 0.7.0 sends the first two before its flags.
+/// A learner of 0.7.0 sends two empty PINGs, with the zxids 0 and 1, before its flags.
 #[test]
 fn other_pings_set_no_flags() {
     for (zxid, length) in [(0, None), (1, None), (2, Some(8)), (i64::MAX - 1, Some(7))] {

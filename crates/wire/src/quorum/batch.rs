@@ -86,6 +86,7 @@ impl Batch {
     }
 }
 
+/// Decodes ACKs or COMMITs with consecutive zxids.
 #[inline(always)]
 fn decode_run(bytes: &[u8], kind: i32, batch: impl Fn(Zxid, Zxid) -> Batch) -> Option<(Batch, usize)> {
     let first = Zxid(bytes.get(4..12)?.get_i64());
@@ -99,6 +100,7 @@ fn decode_run(bytes: &[u8], kind: i32, batch: impl Fn(Zxid, Zxid) -> Batch) -> O
     (count > 0).then(|| (batch(first, Zxid(first.0 + count as i64 - 1)), count * BARE_BYTES))
 }
 
+/// Decodes consecutive REQUESTs. Neighbours with the same encoded identities share one decoded list.
 fn decode_requests(bytes: &Bytes, data_bytes_max: usize) -> Option<(Batch, usize)> {
     let mut requests: Vec<BatchedRequest> = Vec::new();
     let (mut rest, mut encoded_identities) = (&bytes[..], &[][..]);

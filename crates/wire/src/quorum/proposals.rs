@@ -21,6 +21,7 @@ const ALLOCATION_BYTES: usize = 64 << 10;
 pub struct Proposals {
     first: Zxid,
     count: u32,
+    /// The length of the first record, whose head is not in `bytes`.
     first_bytes: u32,
     bytes: Bytes,
 }

@@ -74,11 +74,11 @@ fn packets_lie_back_to_back_and_end_where_their_fields_end() {
     assert!(rest.is_empty());
 }
 
-/// Each packet as `QuorumPacket.serialize` writes it: type, zxid, data, identities. The numbers are written by hand.
-/// Danger: both ends of our own links agree, and no server of Apache's understands either.
+/// Each packet as `QuorumPacket.serialize` writes it: type, zxid, data, identities. The numbers are written
+/// by hand. Danger: zkfast servers understand each other, but Apache's servers do not understand them.
 #[test]
 fn bytes_are_those_of_apache() {
-    // Q30: session, cxid, operation, body; then who the client is.
+    // Q30: session, cxid, operation, body; then the client's identities.
     let request = "00000001 ffffffffffffffff 00000014 0100000000000001 00000003 00000001 626f6479 \
              00000002 00000002 6970 00000009 3132372e302e302e31 00000006 646967657374 00000003 613a62";
     let record = "68656164657220616e6420626f6479";
@@ -99,7 +99,7 @@ fn bytes_are_those_of_apache() {
         "00000007 0000000000000000 ffffffff ffffffff".into(),
         // Q37.
         format!("00000008 0000000500000007 0000000f {record} ffffffff"),
-        // Who should lead.
+        // The designated leader.
         "00000009 0000000500000007 00000008 0000000000000003 ffffffff".into(),
         // Q39: the zxid is the epoch's first, the data a configuration or nothing.
         "0000000a 0000000500000000 ffffffff ffffffff".into(),
