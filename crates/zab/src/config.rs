@@ -18,13 +18,13 @@ pub struct Config {
     pub is_reconfig_enabled: bool,
     /// This server's configuration before an operator changed it to `ensemble`; empty at its first start.
     pub previous_members: Option<Ensemble>,
-    /// A pending configuration that the log need not have.
+    /// A pending configuration whose record may be missing from the log.
     pub announced_members: Option<Ensemble>,
     /// The settings from `zoo.cfg`.
     pub keys: ProtocolKeys,
     /// `fastleader`'s wait for a better vote once a quorum agrees, milliseconds (Q22).
     pub finalize_wait_ms: u64,
-    /// Dials of a leader before another election (Q46).
+    /// How often a learner dials its leader before it starts another election (Q46).
     pub dial_tries_max: u32,
     /// Whether a server without a history votes. If false, its disk may have been wiped, so it waits until a leader that the
     /// others elect has synchronised it (Q23).
@@ -68,8 +68,7 @@ impl Config {
     }
 }
 
-/// With these a follower serves observers, and an observer learns from a follower. See
-/// [`Config::observer_masters`].
+/// The settings of observer masters: followers from which observers learn, in place of the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ObserverMasters {
     /// `observer.reconnectDelayMs`: an observer that has tried all masters waits up to so many milliseconds more before it tries again.
@@ -118,7 +117,7 @@ pub struct ProtocolKeys {
     pub sync_limit_ticks: u64,
     /// `fastleader.minNotificationInterval`, milliseconds (Q26).
     pub notification_interval_ms_min: u64,
-    /// `fastleader.maxNotificationInterval`, milliseconds, not below the least.
+    /// `fastleader.maxNotificationInterval`, milliseconds, at least the minimum.
     pub notification_interval_ms_max: u64,
     /// `leaderConnectDelayDuringRetryMs` (Q46).
     pub dial_retry_ms: u64,
@@ -130,7 +129,7 @@ pub struct ProtocolKeys {
     /// `leader.maxConcurrentSnapSyncs`: the limit on concurrent snapshot transfers to observers, at least 1. Further observers
     /// must retry later (Q78).
     pub snapshot_transfers_max: usize,
-    /// `leader.maxConcurrentDiffSyncs`: the same for those that are sent records before live traffic.
+    /// `leader.maxConcurrentDiffSyncs`: the same limit for observers that are sent log records.
     pub history_transfers_max: usize,
     /// The counter of an epoch's first transaction: 1, or the one after `testingonly.initialZxid`, for tests of the end of an
     /// epoch (S25).
@@ -165,21 +164,22 @@ pub struct RecoveredHistory {
     pub accepted_epoch: Option<Epoch>,
     /// `currentEpoch`; `None` where the file is missing.
     pub current_epoch: Option<Epoch>,
-    /// Everything through this one is known to be committed; 0 where nothing is. It may be older than what the server
-    /// knew in the end, which is safe.
+    /// The last transaction known to be committed, or 0. It may be older than the server's last commit before
+    /// it stopped, which is safe.
     pub committed: Zxid,
     /// The ensemble's configuration as the tree shows it, in `/zookeeper/config`: it may be newer than the server's file.
     pub members: Option<Bytes>,
 }
 
 impl RecoveredHistory {
-    /// The two epochs that this disk stands for, accepted first.
+    /// The effective acceptedEpoch and currentEpoch, in this order.
     ///
-    /// Missing files mean the epoch of the last zxid (Q71, `QuorumPeer.loadDataBase`). Two states that Apache refuses
-    /// to start from are repaired, because a crash between two writes makes them and both readings are safe
-    /// (ZOOKEEPER-1653, 2307):
-    /// - A log whose end lies in a later epoch than currentEpoch. A learner logs before it stores currentEpoch, so
-    ///   a server that holds a transaction of epoch e holds all the history that e began with: e is what it stands for.
+    /// Missing files mean the epoch of the last zxid (Q71, `QuorumPeer.loadDataBase`). Two states that Apache
+    /// refuses to start from are repaired, because a crash between two writes causes them and both repairs
+    /// are safe (ZOOKEEPER-1653, 2307):
+    /// - A log whose end lies in a later epoch than currentEpoch. A learner logs before it stores
+    ///   currentEpoch, so a server that holds a transaction of epoch e holds all the history that e began
+    ///   with: its currentEpoch is e.
     /// - acceptedEpoch below currentEpoch. To hold a history is to have accepted its epoch.
     pub fn epochs(&self) -> (Epoch, Epoch) {
         let of_log = self.tail.appended().epoch();
@@ -188,8 +188,8 @@ impl RecoveredHistory {
         (accepted, current)
     }
 
-    /// Through which transaction this disk's history is known to be committed. There are two sources:
-    /// - What was stored. If the log ends before it, an operator has truncated it on purpose.
+    /// The last transaction that is known to be committed. There are two sources:
+    /// - The stored zxid, `committed`. If the log ends before it, an operator has truncated it on purpose.
     /// - The log itself: a leader orders nothing before a quorum holds all that its epoch began with, and a learner has that
     ///   too before it is sent a proposal. So a server that holds a transaction of epoch e knows that all before e is committed.
     ///

@@ -9,9 +9,9 @@ pub(crate) struct Deadlines {
     pub(crate) half_tick: u64,
     /// Reaching a leader: connectToLearnerMasterLimit ticks (`Learner.connectToLeader`).
     pub(crate) connect: u64,
-    /// A phase of catching up: initLimit ticks.
+    /// Each phase of a synchronisation: initLimit ticks.
     pub(crate) init: u64,
-    /// Silence or lag afterwards: syncLimit ticks.
+    /// Silence or lag of a synchronised learner: syncLimit ticks.
     pub(crate) sync: u64,
 }
 

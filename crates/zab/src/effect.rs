@@ -1,4 +1,5 @@
-//! The outputs of the state machine. The driver carries them out in order, and makes no protocol decisions.
+//! The outputs of the state machine. Its caller, the *driver*, is the pipeline or a simulator. The driver
+//! executes effects in order, and makes no protocol decisions.
 
 use bytes::Bytes;
 use zkfast_wire::{
@@ -124,7 +125,7 @@ pub enum EndReason {
     /// There are more links, or a learner has more pending requests, than the limit allows.
     #[error("too many")]
     TooMany,
-    /// See [`Event::OutOfMemory`](crate::Event::OutOfMemory).
+    /// The driver has ended the role for lack of memory.
     #[error("this server is short of memory")]
     OutOfMemory,
     /// Zxids cannot show that the leader continues this server's history, so the next attempt asks for a snapshot.
@@ -158,7 +159,7 @@ pub enum EndReason {
 pub struct StoredMembers {
     /// The committed configuration.
     pub committed: Ensemble,
-    /// The pending one.
+    /// The configuration that is proposed, and not committed yet.
     pub pending: Option<Ensemble>,
     /// Whether the log or a snapshot has the pending one. If not, it must be stored too, and given back at the next start.
     pub is_logged: bool,
@@ -192,158 +193,80 @@ impl From<MembersNotice> for Effect {
 
 /// An action for the driver. The enum is exhaustive, so an unhandled effect is a compile error.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Effect {
     // The disk and the tree.
-    /// Append this record to the log; answer with [`Event::Durable`](crate::Event::Durable) once a flush covered it.
-    /// Keep it at hand until it is applied.
-    Append {
-        /// Its place in the order, always above everything appended before.
-        zxid: Zxid,
-        /// The bytes to log.
-        record: Bytes,
-    },
-    /// Every transaction through this one is committed: apply, in order, what is not applied yet.
-    Commit {
-        /// The last committed transaction; everything appended through it is committed with it.
-        through: Zxid,
-    },
+    /// Append this record to the log, and keep it in memory until it is applied. `zxid` is above all earlier
+    /// ones. Answer with [`Event::Durable`](crate::Event::Durable) once a flush has covered the record.
+    Append { zxid: Zxid, record: Bytes },
+    /// Every transaction through this one is committed. Apply them in order, unless they are applied already.
+    Commit { through: Zxid },
     /// Apply transactions as recovery does, before any client is served. They belong to the history that this server shares with
     /// its leader, or starts to lead with. Unlike a commit, a later [`Effect::Truncate`] may undo this.
-    Replay {
-        /// The last transaction to apply.
-        through: Zxid,
-    },
-    /// Cut the log after `zxid`. Wait for a flush in flight first and drop its completion. If the tree has applied
-    /// more, rebuild it from snapshot and log; no snapshot above `zxid` may survive (ZOOKEEPER-1549). The next event is
-    /// [`Event::Truncated`](crate::Event::Truncated): every other waits, or the server would stand for what it is
-    /// cutting off. If it cannot be done, end the process (ZOOKEEPER-3701).
-    Truncate {
-        /// The last record to keep.
-        zxid: Zxid,
-    },
-    /// A snapshot follows raw on this link. Read it beside the tree that is there, writing it to a temporary snapshot
-    /// file; if the link ends before the signature, drop it. When it is complete, let every other event wait, and:
-    /// sync the temporary file; cut the log after `zxid`; rename the snapshot and sync the directory; delete snapshots
-    /// above `zxid`; let it be the tree; deliver [`Event::Installed`](crate::Event::Installed). A crash in between leaves the old state or a prefix
-    /// of it, never a mixture (ZOOKEEPER-2872, 3642).
-    Install {
-        /// Where the snapshot comes from.
-        link: LinkId,
-        /// Its zxid.
-        zxid: Zxid,
-    },
+    Replay { through: Zxid },
+    /// Truncate the log after `zxid`. First wait for a flush in flight, and drop its completion. If the tree
+    /// has applied later transactions, rebuild it from snapshot and log; no snapshot above `zxid` may survive
+    /// (ZOOKEEPER-1549). The next event must be [`Event::Truncated`](crate::Event::Truncated), or the server
+    /// could stand for election with the records that it is removing. On failure, end the process
+    /// (ZOOKEEPER-3701).
+    Truncate { zxid: Zxid },
+    /// The snapshot of `zxid` follows unframed on `link`. Load it beside the current tree, and write it to a
+    /// temporary file. Discard it if the link ends before the signature. When it is complete, hold back all
+    /// other events, and: sync the file; truncate the log after `zxid`; rename the file and sync the
+    /// directory; delete snapshots above `zxid`; replace the tree; deliver
+    /// [`Event::Installed`](crate::Event::Installed). A crash in between leaves the old state or a prefix of
+    /// it, never a mixture (ZOOKEEPER-2872, 3642).
+    Install { link: LinkId, zxid: Zxid },
     /// Write an epoch file: temporary file, sync, rename, sync of the directory. Answer with
     /// [`Event::EpochSaved`](crate::Event::EpochSaved).
-    SaveEpoch {
-        /// Which file.
-        file: EpochFile,
-        /// The new content.
-        epoch: Epoch,
-    },
+    SaveEpoch { file: EpochFile, epoch: Epoch },
 
     // Learner links.
-    /// Connect to this server's quorum port, resolving its name again; answer with Up or DialFailed.
-    Dial {
-        /// The server to dial.
-        leader: ServerId,
-    },
-    /// The same with this server's `observerMasterPort`.
-    DialMaster {
-        /// The follower to dial.
-        master: ServerId,
-    },
+    /// Resolve the leader's name again, and connect to its quorum port. Answer with `Up` or `DialFailed`.
+    Dial { leader: ServerId },
+    /// As `Dial`, to a follower's `observerMasterPort`.
+    DialMaster { master: ServerId },
     /// Close this link and discard its queued packets. An `Event::Down` may still follow.
-    Close {
-        /// The link.
-        link: LinkId,
-        /// For the log line.
-        because: EndReason,
-    },
+    Close { link: LinkId, because: EndReason },
     /// Queue this packet on a link.
-    Send {
-        /// The link.
-        link: LinkId,
-        /// The packet.
-        packet: Packet,
-    },
-    /// Queue an ACK for each zxid of this run.
-    SendAcks {
-        /// The leader's link.
-        link: LinkId,
-        /// The first, of one epoch with `last`.
-        first: Zxid,
-        /// The last.
-        last: Zxid,
-    },
-    /// Queue a COMMIT for each zxid of this run.
-    SendCommits {
-        /// A follower's link.
-        link: LinkId,
-        /// The first, of one epoch with `last`.
-        first: Zxid,
-        /// The last.
-        last: Zxid,
-    },
-    /// Queue an INFORM with its record for each zxid of this run.
-    SendInforms {
-        /// An observer's link.
-        link: LinkId,
-        /// The first, of one epoch with `last`.
-        first: Zxid,
-        /// The last.
-        last: Zxid,
-    },
-    /// Queue, for each record above `after` and not above `through`: a PROPOSAL and, up to `committed`, its COMMIT.
-    /// Records not at hand are read from the log while the link drains; what is queued after them waits. Answer with
-    /// [`Event::Transferred`](crate::Event::Transferred) when the last one was handed to the socket.
-    SendHistory {
-        /// A learner's link.
-        link: LinkId,
-        /// The learner's last transaction.
-        after: Zxid,
-        /// The last record to send.
-        through: Zxid,
-        /// The last one to commit.
-        committed: Zxid,
-    },
-    /// Queue SNAP and a snapshot of the tree, which shows exactly `zxid` at this moment, and the signature. Answer with
+    Send { link: LinkId, packet: Packet },
+    /// Queue an ACK for each zxid from `first` through `last`, which are of one epoch.
+    SendAcks { link: LinkId, first: Zxid, last: Zxid },
+    /// As `SendAcks`, with COMMITs for a follower.
+    SendCommits { link: LinkId, first: Zxid, last: Zxid },
+    /// As `SendAcks`, with INFORMs and their records for an observer.
+    SendInforms { link: LinkId, first: Zxid, last: Zxid },
+    /// Queue a PROPOSAL for each record in (`after`, `through`], and its COMMIT up to `committed`. Records
+    /// that are not in memory are read from the log while the link drains, and later packets wait. Answer
+    /// with [`Event::Transferred`](crate::Event::Transferred) when the last record was written to the socket.
+    SendHistory { link: LinkId, after: Zxid, through: Zxid, committed: Zxid },
+    /// Queue SNAP, a snapshot of the tree, and the signature. The tree is exactly at `zxid` now. Answer with
     /// [`Event::Transferred`](crate::Event::Transferred).
-    SendSnapshot {
-        /// A learner's link.
-        link: LinkId,
-        /// The last transaction applied to the tree.
-        zxid: Zxid,
-    },
+    SendSnapshot { link: LinkId, zxid: Zxid },
 
     // Election links.
-    /// Queue this for a peer's election connection, in place of what may be queued there (Q16); dial if there is
-    /// none.
-    Notify {
-        /// The recipient.
-        to: ServerId,
-        /// The notification.
-        notification: Notification,
-    },
+    /// Queue this notification on a peer's election connection, replacing any queued one (Q16). Dial if there
+    /// is no connection.
+    Notify { to: ServerId, notification: Notification },
 
     // Roles.
-    /// Serve clients. Everything that must be visible to them was committed before.
-    Serve {
-        /// The role.
-        service: Service,
-        /// In which epoch.
-        epoch: Epoch,
-    },
+    /// Serve clients in this role and epoch. Everything that they must see is committed already.
+    Serve { service: Service, epoch: Epoch },
     /// Stop serving clients. Discard unanswered requests, and transactions that are prepared but not committed.
     StopServing,
-    /// In place of [`Effect::StopServing`] when the counter of the epoch is used up (S25), and at other leader changes with
-    /// [`Extensions::keeps_connections`](crate::Extensions::keeps_connections). Clients keep their connections, and their
-    /// requests wait. What is replayed from here on shows which of them were ordered; with [`Effect::Serve`] the rest is sent
-    /// again, in its order. Before that, the clients are disconnected after all by an [`Effect::Install`], by an
-    /// [`Effect::Truncate`] of what was applied, and by a `StopServing`, which comes if the same epoch goes on.
+    /// Stop serving, but keep the clients' connections and let their requests wait. It replaces
+    /// [`Effect::StopServing`] when the counter of the epoch is used up (S25), and at other leader changes
+    /// with [`Extensions::keeps_connections`](crate::Extensions::keeps_connections).
+    ///
+    /// The transactions that are replayed from now on show which requests were ordered. At [`Effect::Serve`],
+    /// resend the others in order. Before that, three effects disconnect the clients after all:
+    /// [`Effect::Install`], an [`Effect::Truncate`] of applied transactions, and `StopServing`, which follows
+    /// if the same epoch continues.
     Suspend,
-    /// This server stays out: to follow this leader it would have to discard committed history, which happens only after
-    /// others have lost theirs. Its data stays as it is, and an operator must be alerted. It tries again now and then.
-    /// The driver records the divergence durably, for as long as [`Node::data`](crate::Node::data) shows it.
+    /// This server refuses a leader, because it would have to discard committed history. That happens only
+    /// after other servers have lost their data. Its data stays as it is, and an operator must be alerted.
+    /// The server retries with a backoff. The driver records the divergence durably, for as long as
+    /// [`Node::data`](crate::Node::data) shows it.
     Refused {
         /// The refused leader.
         leader: ServerId,
@@ -352,71 +275,38 @@ pub enum Effect {
         /// Through which transaction this server's history is committed.
         proven: Zxid,
     },
-    /// The server looks for a leader now.
-    Look {
-        /// The reason why the previous role ended.
-        because: EndReason,
-    },
+    /// The previous role has ended for this reason, and the server looks for a leader.
+    Look { because: EndReason },
 
-    // Plumbing between clients and the leader.
-    /// On a learner: send a PING with all sessions touched since the last one, in answer to the leader's or unasked.
-    AnswerPing {
-        /// The leader's link.
-        link: LinkId,
-        /// To be echoed.
-        zxid: Zxid,
-    },
+    // Sessions and forwarded requests.
+    /// On a learner: send a PING that echoes `zxid` and lists the sessions touched since the last PING. It
+    /// may answer the leader's PING, or be unsolicited.
+    AnswerPing { link: LinkId, zxid: Zxid },
     /// On the leader: the sessions that a learner's PING touches, see [`zkfast_wire::quorum::touches`].
-    Touched {
-        /// The learner's link.
-        link: LinkId,
-        /// The payload.
-        data: Bytes,
-    },
-    /// On the leader: prepare and submit this. A sync comes back as [`Event::Sync`](crate::Event::Sync) when the
-    /// requests before it on this link are submitted.
-    Request {
-        /// The learner's link; it owns the request.
-        link: LinkId,
-        /// The request of that learner's client.
-        request: Box<ForwardedRequest>,
-    },
-    /// On the leader: is this session alive? If so it now belongs to this link (S12).
-    RevalidateAsked {
-        /// The learner's link.
-        link: LinkId,
-        /// The session.
-        session: SessionId,
-        /// The timeout it asks for.
-        timeout_ms: i32,
-    },
-    /// On a learner: the leader's answer about a session.
-    Revalidated {
-        /// The session.
-        session: SessionId,
-        /// Whether it lives.
-        valid: bool,
-    },
+    Touched { link: LinkId, data: Bytes },
+    /// On the leader: prepare and submit the request that the learner on `link` has forwarded. A sync returns
+    /// as [`Event::Sync`](crate::Event::Sync) once the earlier requests of this link are submitted.
+    Request { link: LinkId, request: Box<ForwardedRequest> },
+    /// On the leader: check whether this session is alive. If so, it now belongs to `link` (S12).
+    RevalidateAsked { link: LinkId, session: SessionId, timeout_ms: i32 },
+    /// On a learner: the leader has answered whether this session is alive.
+    Revalidated { session: SessionId, valid: bool },
     /// On a learner: its oldest pending sync is complete.
     SyncDone,
 
     // Members.
-    /// Store this durably before the next effect, and give it back at the next start ([`MembersOnDisk`](crate::MembersOnDisk)). With
-    /// `reconfigEnabled`, write the configuration files too (Q66).
+    /// Store the membership durably before the next effect, and pass it back at the next start
+    /// ([`MembersOnDisk`](crate::MembersOnDisk)). With `reconfigEnabled`, write the configuration files too
+    /// (Q66).
     StoreMembers(Box<StoredMembers>),
-    /// From now on these are the servers to dial and to notify. If this server is among them, it listens where its line says.
-    Connect {
-        /// By rising id.
-        members: Vec<Member>,
-    },
+    /// These are now the servers to dial and to notify, by rising id. If this server is among them, it
+    /// listens at the addresses in its entry.
+    Connect { members: Vec<Member> },
     /// Log this for the operator.
     MembersNotice(Box<MembersNotice>),
     /// This server's file has other members than the ensemble, so that it would count votes wrongly: it takes no part in
     /// elections until it is started with the same lines as the others. An operator must be alerted.
     Uncounted,
-    /// Without `reconfigEnabled`: the leader's configuration text, as last seen (Q39, Q55).
-    ConfigSeen {
-        /// The text (Q60).
-        text: Bytes,
-    },
+    /// Without `reconfigEnabled`: the leader's configuration text (Q60), as last seen (Q39, Q55).
+    ConfigSeen { text: Bytes },
 }

@@ -1,4 +1,4 @@
-//! The inputs of the state machine.
+//! The inputs of the state machine. Its caller, the *driver*, is the pipeline or a simulator.
 
 use crate::effect::{EndReason, EpochFile, LinkId};
 use bytes::Bytes;
@@ -8,8 +8,9 @@ use zkfast_wire::{
     quorum::{Batch, ForwardedRequest},
 };
 
-/// Something that happened. The driver (the pipeline core, or the simulator) delivers events one at a time.
+/// An input of [`Node::step`](crate::Node::step). The driver delivers one event at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Event {
     /// Time has passed. Delivered at least every [`Node::tick_every_ms`](crate::Node::tick_every_ms).
     Tick,
@@ -28,57 +29,39 @@ pub enum Event {
         /// `TxnHeader`, body and digest, encoded once; opaque here.
         record: Bytes,
     },
-    /// On the leader, before a transaction is committed: applying it may block the driver for longer than
+    /// On the leader, before `zxid` is committed: applying it may block the driver for longer than
     /// `leaderTimeout`.
-    LongWork {
-        /// The transaction.
-        zxid: Zxid,
-    },
+    LongWork { zxid: Zxid },
     /// The log reports that every record appended so far through `zxid` survives a loss of power.
     ///
     /// One event acknowledges a whole group commit. It may come late (`zxid` already known durable): then it is
     /// ignored.
     Durable {
-        /// [`Node::epoch`](crate::Node::epoch) now. Only a standalone server checks it; a member goes by `zxid` alone.
+        /// [`Node::epoch`](crate::Node::epoch) now. Only a standalone server checks it; a member uses only
+        /// `zxid`.
         epoch: Epoch,
         /// The last record that the flush covered.
         zxid: Zxid,
     },
-    /// The state of the disks has changed. With a full disk a member lets others stand for election. With a hung
+    /// The state of the disks has changed. With a full disk a member avoids being a candidate. With a hung
     /// disk it abstains, and keeps only a role in which it already serves.
     Disk(DiskState),
     /// An epoch file is on disk: written, synced, renamed, directory synced.
-    EpochSaved {
-        /// Which file.
-        file: EpochFile,
-        /// Its content.
-        epoch: Epoch,
-    },
+    EpochSaved { file: EpochFile, epoch: Epoch },
     /// The log ends at `zxid` now, all of it is durable, and the tree shows no later transaction.
-    Truncated {
-        /// The last record that is left.
-        zxid: Zxid,
-    },
+    Truncated { zxid: Zxid },
     /// In place of [`Event::Truncated`]: the files are damaged. The member needs a snapshot.
     TruncateFailed,
-    /// The snapshot that followed SNAP is on disk and is the tree now.
-    Installed {
-        /// Its zxid.
-        zxid: Zxid,
-    },
+    /// The snapshot of `zxid` that followed SNAP is on disk, and has replaced the tree.
+    Installed { zxid: Zxid },
     /// At the start: the disk records a divergence ([`Effect::Refused`](crate::Effect::Refused)). The server does not vote.
     Diverged,
-    /// The snapshot that followed SNAP was discarded: it contradicts this server's committed history or, after a divergence,
-    /// cannot be shown to contain that history. Or, with a DIFF: the leader has another transaction under this zxid.
-    Foreign {
-        /// Its zxid.
-        zxid: Zxid,
-    },
-    /// Right after [`Event::Installed`]: the snapshot has this configuration in `/zookeeper/config`.
-    Members {
-        /// The text (Q60).
-        text: Bytes,
-    },
+    /// The driver discarded the snapshot of `zxid`, because it contradicts this server's committed history
+    /// or, after a divergence, cannot be shown to contain that history. With a DIFF: the leader has a
+    /// different transaction under `zxid`.
+    Foreign { zxid: Zxid },
+    /// Right after [`Event::Installed`]: the snapshot has this configuration (Q60) in `/zookeeper/config`.
+    Members { text: Bytes },
     /// To send the records above `floor` is cheaper than to send a snapshot (`snapshotSizeFactor`, Q49). Before the first
     /// such event only the number of the missing records decides.
     Cheaper {
@@ -86,10 +69,7 @@ pub enum Event {
         floor: Zxid,
     },
     /// Records through `floor` are no longer in the log.
-    Purged {
-        /// The last record that is gone.
-        floor: Zxid,
-    },
+    Purged { floor: Zxid },
     /// A result of the driver's checks of its data.
     Integrity(IntegrityEvent),
     /// An operator accepts that this member votes without what it has lost. Ignored unless the member is
@@ -105,122 +85,56 @@ pub enum Event {
     Hint(Hint),
 
     // Learner links.
-    /// A connection of the quorum port is up.
-    Up {
-        /// Its number.
-        link: LinkId,
-        /// The server that this server dialled; `None` where the other side did.
-        dialled: Option<ServerId>,
-    },
+    /// A connection of the quorum port is up. `dialled` is the remote server, or `None` for an incoming
+    /// connection.
+    Up { link: LinkId, dialled: Option<ServerId> },
     /// Another server has connected to `observerMasterPort`.
-    ObserverUp {
-        /// The connection's number.
-        link: LinkId,
-    },
-    /// A connection is gone, whichever side closed it. Nothing more comes from it.
-    Down {
-        /// Its number.
-        link: LinkId,
-    },
+    ObserverUp { link: LinkId },
+    /// A connection has closed, on either side. No further event of it follows.
+    Down { link: LinkId },
     /// The leader's quorum port could not be reached.
-    DialFailed {
-        /// The server that was dialled.
-        leader: ServerId,
-    },
-    /// A packet of a learner link.
-    Packet {
-        /// Where it came from.
-        link: LinkId,
-        /// The packet.
-        packet: Packet,
-    },
+    DialFailed { leader: ServerId },
+    /// A packet has arrived on a learner link.
+    Packet { link: LinkId, packet: Packet },
     /// Consecutive packets of one type. A driver may offer them to [`Node::accept`](crate::Node::accept) first.
-    Batch {
-        /// Where they came from.
-        link: LinkId,
-        /// The packets.
-        batch: Batch,
-    },
+    Batch { link: LinkId, batch: Batch },
     /// Before a tick: bytes have arrived on a learner link since the last tick, whether or not they have completed a packet.
-    Receiving {
-        /// The link.
-        link: LinkId,
-    },
+    Receiving { link: LinkId },
     /// Before a tick: the driver has stopped reading its links since the last tick, because this server is behind.
     ReadsPaused,
-    /// The data of a [`SendHistory`](crate::Effect::SendHistory) or [`SendSnapshot`](crate::Effect::SendSnapshot) has been
-    /// written to the socket.
-    Transferred {
-        /// On which link.
-        link: LinkId,
-        /// The last transaction of it.
-        through: Zxid,
-    },
+    /// The data of a [`SendHistory`](crate::Effect::SendHistory) or
+    /// [`SendSnapshot`](crate::Effect::SendSnapshot), which ends with `through`, has been written to the
+    /// socket.
+    Transferred { link: LinkId, through: Zxid },
 
     // Election links.
-    /// The election connection with this server is up.
-    PeerUp {
-        /// The other server.
-        peer: ServerId,
-    },
-    /// The election connection with a peer has closed.
-    PeerDown {
-        /// The other server.
-        peer: ServerId,
-    },
-    /// A message of the election port.
-    Notification {
-        /// The sender.
-        from: ServerId,
-        /// The message.
-        notification: Notification,
-    },
+    /// The election connection with `peer` is up.
+    PeerUp { peer: ServerId },
+    /// The election connection with `peer` has closed.
+    PeerDown { peer: ServerId },
+    /// A message has arrived on the election port.
+    Notification { from: ServerId, notification: Notification },
 
-    // Plumbing between clients and the leader.
-    /// On a learner: a client's write, sync, createSession or closeSession, for the leader.
-    Forward {
-        /// The request.
-        request: Box<ForwardedRequest>,
-    },
-    /// On a learner: a client came back with this session; is it alive?
-    Revalidate {
-        /// The session.
-        session: SessionId,
-        /// The timeout it asks for.
-        timeout_ms: i32,
-    },
-    /// On an observer master: send this to the leader, and the answer to the observer.
-    Relay {
-        /// The observer's link.
-        link: LinkId,
-        /// A REQUEST or a REVALIDATE.
-        packet: Packet,
-    },
+    // Sessions and forwarded requests.
+    /// On a learner: forward a client's write, sync, createSession or closeSession to the leader.
+    Forward { request: Box<ForwardedRequest> },
+    /// On a learner: a client has reconnected, so the leader must validate its session.
+    Revalidate { session: SessionId, timeout_ms: i32 },
+    /// On an observer master: relay the REQUEST or REVALIDATE of the observer on `link` to the leader, and
+    /// the reply to that observer.
+    Relay { link: LinkId, packet: Packet },
     /// On the leader: the answer to [`RevalidateAsked`](crate::Effect::RevalidateAsked).
-    RevalidateAnswer {
-        /// The learner's link.
-        link: LinkId,
-        /// The session.
-        session: SessionId,
-        /// Whether it lives.
-        valid: bool,
-    },
+    RevalidateAnswer { link: LinkId, session: SessionId, valid: bool },
     /// On the leader: step down, if the other voters are a quorum. For [`EndReason::DiskFull`] they must have
     /// space. A learner leaves its leader if the reason is [`EndReason::DiskHangs`].
-    Resign {
-        /// The reason for stepping down.
-        because: EndReason,
-    },
+    Resign { because: EndReason },
     /// On the leader: order nothing more, and step down when everything is committed. The others then elect their most up-to-date
     /// voter. Ignored unless they are a quorum without this leader.
     HandOver,
     /// On the leader: a sync of its own client waits for a [`PingRound`](crate::PingRound) to be confirmed.
     Confirm,
-    /// On the leader: a learner's sync has come to the head of that learner's forwarded requests.
-    Sync {
-        /// The learner's link.
-        link: LinkId,
-    },
+    /// On the leader: a sync is now the oldest forwarded request of the learner on `link`.
+    Sync { link: LinkId },
 }
 
 /// A result of the driver's checks of its data.
@@ -243,13 +157,13 @@ pub enum IntegrityEvent {
     TooLarge,
 }
 
-/// See [`Event::Hint`]. Safety depends on none of these.
+/// A fact that guides later decisions. Safety depends on none of these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hint {
     /// A learner that lacks this transaction is too many bytes behind for live traffic, and is first sent
     /// more history.
     NearFrom(Zxid),
-    /// Whether this voter is short of memory. If so, it lets the others stand in its next election.
+    /// Whether this voter is short of memory. If so, it avoids being a candidate in its next election.
     ShortOfMemory(bool),
     /// This voter is short of memory, and pauses: for 5 ticks it joins no leader that the others have elected
     /// without it.

@@ -1,4 +1,6 @@
-//! Observer masters (Q77): from which voter an observer tries to learn next.
+//! Chooses the observer master that an observer dials next (Q77). A *master* is a follower that serves
+//! observers. The observer tries all masters in a random order, which is one *round*, and after several
+//! rounds dials the leader.
 
 use crate::config::{Config, ObserverMasters};
 use std::collections::BTreeSet;
@@ -18,9 +20,9 @@ pub(crate) struct MasterChoice {
     tries: usize,
     /// The voters that are known to run since this server's last role ended.
     alive: BTreeSet<ServerId>,
-    /// The timeout of the current attempt if its master is not among them, milliseconds.
+    /// The timeout of the current attempt if its master is not in `alive`, milliseconds.
     silent_timeout_ms: u64,
-    /// The epoch whose leader this server has left for the masters since it last served.
+    /// The epoch in which this server last left the leader to try the masters again. Reset when it serves.
     returned_in: Option<Epoch>,
 }
 
@@ -41,7 +43,8 @@ impl MasterChoice {
         self.alive.insert(voter);
     }
 
-    /// A role has ended. Without an election no notifications follow; then the last master has just named the next leader.
+    /// Called when a role ends. If no election follows, no notifications will arrive. The last master then
+    /// counts as alive, because it has just named the next leader.
     pub(crate) fn forget_alive(&mut self, has_election: bool) {
         self.alive = self.last.filter(|_| !has_election).into_iter().collect();
     }
@@ -84,10 +87,9 @@ impl MasterChoice {
         }
         let ObserverMasters { reconnect_delay_ms, election_delay_ms, seed } = self.settings;
         let random = |number: u64| mix(mix(seed ^ config.server.0.cast_unsigned()) ^ number);
-        let place = |server: ServerId| random(server.0.cast_unsigned());
-        let last = self.last.map(place);
-        let master =
-            *followers.iter().min_by_key(|server| (Some(place(**server)) <= last, place(**server)))?;
+        let rank = |server: ServerId| random(server.0.cast_unsigned());
+        let last = self.last.map(rank);
+        let master = *followers.iter().min_by_key(|server| (Some(rank(**server)) <= last, rank(**server)))?;
         let up_to = |limit_ms: u64| random(now_ms).checked_rem(limit_ms).unwrap_or(0);
         let delay_ms = match self.tries {
             0 if may_wait => up_to(election_delay_ms),

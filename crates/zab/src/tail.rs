@@ -20,10 +20,6 @@ impl Run {
     pub(crate) const fn single(zxid: Zxid) -> Self {
         Self { first: zxid, last: zxid }
     }
-
-    const fn records(&self) -> u64 {
-        (self.last.0 - self.first.0) as u64 + 1
-    }
 }
 
 /// The limit on indexed runs (epochs and gaps); older ones are available only from the snapshot. A run takes 16 bytes, and
@@ -33,7 +29,7 @@ const RUNS_MAX: usize = 4096;
 /// Which records the log holds after `floor`, and its two ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tail {
-    /// The state at this zxid is in the newest snapshot that the log follows on; records up to it may be gone.
+    /// The zxid of the snapshot from which the log continues. Records up to it may have been purged.
     floor: Zxid,
     runs: VecDeque<Run>,
     appended: Zxid,
@@ -41,8 +37,7 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// A log that was recovered from disk; what was read from there is durable. It holds no record that could be
-    /// sent: everything through `last` is in the snapshot.
+    /// A recovered log without records to send: the snapshot has everything through `last`, which is durable.
     pub const fn recovered(last: Zxid) -> Self {
         Self { floor: last, runs: VecDeque::new(), appended: last, durable: last }
     }
@@ -60,7 +55,7 @@ impl Tail {
         tail
     }
 
-    /// The zxid from which on this history can be sent to learners.
+    /// The zxid after which this history can be sent to learners.
     pub const fn floor(&self) -> Zxid {
         self.floor
     }
@@ -82,7 +77,7 @@ impl Tail {
         zxid > self.appended && zxid.counter() > 0
     }
 
-    /// The transactions after `after` up to the next gap or epoch, but not above `through`: the first and the last.
+    /// The run of transactions that follows `after`. It ends at the next gap or epoch, or at `through`.
     pub(crate) fn stretch(&self, after: Zxid, through: Zxid) -> Option<Run> {
         let first = self.after(after).filter(|first| *first <= through)?;
         let run = self.runs.iter().rev().find(|run| run.first <= first)?;
@@ -109,7 +104,7 @@ impl Tail {
         }
     }
 
-    /// The same for consecutive records.
+    /// Appends consecutive records.
     pub(crate) fn append_run(&mut self, run: Run) {
         assert!(run.first <= run.last && run.first.epoch() == run.last.epoch(), "{run:?}");
         self.append(run.first);
@@ -120,11 +115,11 @@ impl Tail {
     /// Records that a flush covered everything through `zxid`. Returns whether the durable zxid advanced. A completion for
     /// records that were truncated since is ignored.
     pub fn flushed(&mut self, zxid: Zxid) -> bool {
-        let news = zxid > self.durable && zxid <= self.appended;
-        if news {
+        let has_advanced = zxid > self.durable && zxid <= self.appended;
+        if has_advanced {
             self.durable = zxid;
         }
-        news
+        has_advanced
     }
 
     /// Whether this very transaction is part of the history, as far back as the log reaches.
@@ -171,12 +166,12 @@ impl Tail {
 
     /// How many records lie above `after` and not above `through`.
     pub fn records(&self, after: Zxid, through: Zxid) -> u64 {
-        let cut = |run: &Run| {
+        let overlap = |run: &Run| {
             let first = run.first.max(Zxid(after.0 + 1));
             let last = run.last.min(through);
-            if first <= last { (Run { first, last }).records() } else { 0 }
+            if first <= last { (last.0 - first.0) as u64 + 1 } else { 0 }
         };
-        self.runs.iter().map(cut).sum()
+        self.runs.iter().map(overlap).sum()
     }
 
     /// The history ends at `zxid` from now on, durably: the driver syncs it.
@@ -185,41 +180,25 @@ impl Tail {
     /// If `zxid` is not part of the history: what lies between would be missing (ZOOKEEPER-1154).
     pub fn truncate(&mut self, zxid: Zxid) {
         assert!(self.contains(zxid), "{zxid} is not in this history");
-        while let Some(run) = self.runs.back_mut() {
-            if run.first > zxid {
-                self.runs.pop_back();
-            } else {
-                run.last = run.last.min(zxid);
-                break;
-            }
+        while self.runs.pop_back_if(|run| run.first > zxid).is_some() {}
+        if let Some(run) = self.runs.back_mut() {
+            run.last = run.last.min(zxid);
         }
         self.appended = zxid;
         self.durable = zxid;
-    }
-
-    /// The history was replaced by a snapshot that ends at `zxid`.
-    pub fn replace(&mut self, zxid: Zxid) {
-        *self = Self::recovered(zxid);
     }
 
     /// Records through `floor` are no longer in the log, only in a snapshot.
     pub fn purge(&mut self, floor: Zxid) {
         let Some(floor) = self.at_or_below(floor) else { return };
         self.floor = floor;
-        while let Some(run) = self.runs.front_mut() {
-            if run.last <= floor {
-                self.runs.pop_front();
-            } else {
-                run.first = run.first.max(Zxid(floor.0 + 1));
-                break;
-            }
+        while self.runs.pop_front_if(|run| run.last <= floor).is_some() {}
+        if let Some(run) = self.runs.front_mut() {
+            run.first = run.first.max(Zxid(floor.0 + 1));
         }
     }
 
     /// Asserts the invariants that hold between two events.
-    ///
-    /// # Panics
-    /// If it does not hold.
     pub fn check(&self) {
         assert!(self.durable <= self.appended);
         assert!(self.floor <= self.appended);
@@ -241,8 +220,8 @@ mod tests {
         Tail::with_records(z(1, 2), zxids)
     }
 
-    /// Danger: the directory of a standalone server of Apache's that went over the end of its counter cannot become a
-    /// member's.
+    /// Danger: a member cannot start with the data of a standalone Apache server whose zxid counter
+    /// overflowed.
     #[test]
     fn a_history_may_have_a_transaction_with_counter_0() {
         let last = Zxid::new(Epoch(1), u32::MAX);
@@ -268,15 +247,15 @@ mod tests {
 
     #[test]
     fn truncate_and_purge_shorten_the_tail() {
-        let mut cut = tail();
-        cut.truncate(z(4, 1));
-        assert_eq!((cut.appended(), cut.durable()), (z(4, 1), z(4, 1)));
-        assert_eq!(cut.after(z(4, 1)), None);
-        cut.append(z(4, 2));
-        assert_eq!((cut.appended(), cut.durable()), (z(4, 2), z(4, 1)));
-        cut.check();
-        cut.truncate(z(1, 2));
-        assert_eq!(cut, Tail::recovered(z(1, 2)));
+        let mut truncated = tail();
+        truncated.truncate(z(4, 1));
+        assert_eq!((truncated.appended(), truncated.durable()), (z(4, 1), z(4, 1)));
+        assert_eq!(truncated.after(z(4, 1)), None);
+        truncated.append(z(4, 2));
+        assert_eq!((truncated.appended(), truncated.durable()), (z(4, 2), z(4, 1)));
+        truncated.check();
+        truncated.truncate(z(1, 2));
+        assert_eq!(truncated, Tail::recovered(z(1, 2)));
 
         let mut purged = tail();
         purged.purge(z(3, 9));

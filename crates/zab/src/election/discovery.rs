@@ -1,13 +1,13 @@
-//! Discovery on the leader's side (Q47): a quorum reports which epochs it accepted, the leader proposes one above them
-//! all, and a quorum promises to follow nobody older. After that promise no older leader can commit anything, and the
-//! histories of a quorum are known not to be ahead of the leader's.
+//! Zab's discovery phase on the leader (Q47). A quorum reports its accepted epochs, and the leader proposes a
+//! higher one. Then a quorum promises to follow no leader of an older epoch. After that promise no older
+//! leader can commit anything, and the quorum's histories are known not to be ahead of the leader's.
 
 use crate::membership::Membership;
 use std::collections::BTreeSet;
 use zkfast_wire::{Epoch, ServerId, Zxid};
 
-/// The last zxid in the ACKEPOCH of a learner that may have forgotten a promise to a later leader. Any leader answers it with a
-/// snapshot; this one first has a quorum confirm that it still leads.
+/// The last zxid in the ACKEPOCH of a learner that may have forgotten a promise to a later leader. Every
+/// leader answers it with a snapshot. A zkfast leader first has a quorum confirm that it still leads.
 pub(crate) const FORGOTTEN: Zxid = Zxid(-2);
 
 /// The stage of discovery.
@@ -27,8 +27,9 @@ impl Discovery {
         Self::Connecting { voters: BTreeSet::new(), highest }
     }
 
-    /// A server introduced itself, the leader first; `follower` is `None` for an observer, whose epoch counts and whose vote does
-    /// not. Returns the epoch to propose once a quorum has come.
+    /// Counts a server's FOLLOWERINFO or OBSERVERINFO. The leader counts itself first. `follower` is `None`
+    /// for an observer, whose epoch counts although it has no vote. Returns the epoch to propose once a
+    /// quorum has connected.
     pub(crate) fn introduced(
         &mut self,
         follower: Option<ServerId>,
@@ -57,7 +58,8 @@ impl Discovery {
         true
     }
 
-    /// A voter promised. A promise outlives its link: the voter's disk holds it.
+    /// Counts a voter's ACKEPOCH. The promise stays valid if the link closes, because it is on the voter's
+    /// disk.
     pub(crate) fn promised(&mut self, voter: ServerId) {
         if let Self::Proposed { promised, .. } = self {
             promised.insert(voter);
@@ -77,7 +79,7 @@ mod tests {
     use crate::trust::health::StateSummary;
     use zkfast_wire::Ensemble;
 
-    /// Q47. Danger: two leaders in one epoch. The new one is above everything that a quorum accepted, and no voter
+    /// Q47. Danger: two leaders in one epoch. The new epoch is above all that a quorum accepted, and no voter
     /// promises it twice.
     #[test]
     fn the_epoch_is_above_all_that_a_quorum_accepted() {

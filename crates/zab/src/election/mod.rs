@@ -1,8 +1,9 @@
 //! Fast leader election (Q20-Q28, `FastLeaderElection`).
 //!
-//! A round is a shared counter. Within a round every server adopts the best vote that it receives, and notifies all voters
-//! when it changed its mind; when a quorum names the same candidate and no better vote can still come, the round is
-//! over. A server that joins late finds the leader from the replies of those that are not looking.
+//! A round is a shared counter. Within a round every server adopts the best vote that it receives, and
+//! notifies all voters when its vote changes. When a quorum names the same candidate and no better vote can
+//! still come, the round is over. A server that joins late finds the leader from the replies of those that
+//! are not looking.
 //!
 //! Safety does not depend on the election: the winner still needs a quorum in discovery and in synchronisation.
 
@@ -36,8 +37,15 @@ pub(crate) struct Vote {
     pub(crate) peer_epoch: Epoch,
 }
 
+impl Default for Vote {
+    fn default() -> Self {
+        Self::NONE
+    }
+}
+
 impl Vote {
-    /// The vote of a server that has none, before it has learned of a candidate (Q21: `Long.MIN_VALUE`, thrice).
+    /// The vote of a server that has none, before it has learned of a candidate (Q21: `Long.MIN_VALUE` in all
+    /// three fields).
     pub(crate) const NONE: Self =
         Self { leader: ServerId(i64::MIN), zxid: Zxid(i64::MIN), peer_epoch: Epoch(i64::MIN) };
 
@@ -47,7 +55,8 @@ impl Vote {
     /// The zxid of a voter that is no candidate. Any vote beats it.
     pub(crate) const BLANK_ZXID: Zxid = Zxid(-2);
 
-    /// The epoch of an unfit voter. Every candidate beats it, also an empty one with a lower id.
+    /// The epoch of an [unfit](crate::member::fitness) voter. Every candidate beats it, also an empty one
+    /// with a lower id.
     pub(crate) const UNFIT_EPOCH: Epoch = Epoch(-1);
 
     pub(crate) const fn summary(&self) -> StateSummary {
@@ -117,7 +126,7 @@ pub(crate) struct Pauses {
     pub(crate) is_urgent: bool,
 }
 
-/// The first interval between the notifications of such a server, milliseconds: about what an election takes.
+/// The first resend interval with [`Pauses::is_urgent`], in milliseconds: about the duration of an election.
 const URGENT_INTERVAL_MS: u64 = 10;
 
 /// The minimum interval between replies to a non-participant, milliseconds. Without it, two servers that each treat the other as
@@ -130,22 +139,22 @@ pub(crate) struct ElectionContext<'a> {
     pub(crate) members: &'a Membership,
     /// Peers with a live election link.
     pub(crate) peers_up: &'a BTreeSet<ServerId>,
-    /// Those of them that will not vote.
+    /// The connected voters that abstain.
     pub(crate) abstaining: &'a BTreeSet<ServerId>,
     /// Leaders that this server would not follow: it does not vote for them.
     pub(crate) refused: &'a RefusedLeaders,
-    /// The last leader, if a quorum has missed it.
+    /// The last leader, if a quorum has lost contact with it.
     pub(crate) deposed: Option<Leadership>,
     /// This server's health, unless its vote shows it.
     pub(crate) health: Option<Health>,
-    /// Set if this server is no candidate: the least history for which it votes.
+    /// Set if this server is not a candidate: the history that a candidate must have to get its vote.
     pub(crate) floor: Option<StateSummary>,
     /// This server has never joined an ensemble.
     pub(crate) is_empty: bool,
     /// After a local failure: until this time the server joins no leader that the others have elected without
     /// it. A voter still takes part in elections, so it never pauses while the others have no quorum.
     pub(crate) rejoin_at_ms: u64,
-    /// This server could not store a promise, so it takes no role.
+    /// This server's disk hangs. It could not store acceptedEpoch, so it takes no role.
     pub(crate) is_disk_hung: bool,
 }
 
@@ -159,9 +168,10 @@ impl ElectionContext<'_> {
         self.deposed.map_or_else(|| text.clone(), |deposed| Remark::Deposed(deposed).append_to(&text))
     }
 
-    /// Whether this server may adopt a vote. One for this server may be from before it lost its data.
+    /// Whether this server may adopt a vote. A damaged server ignores votes for itself, which may date from
+    /// before the damage.
     fn accepts(&self, vote: Vote, now_ms: u64) -> bool {
-        !self.refused.has(vote.leader, now_ms)
+        !self.refused.is_ignored(vote.leader, now_ms)
             && self.floor.is_none_or(|floor| vote.summary() >= floor && vote.leader != self.config.server)
     }
 
@@ -176,19 +186,21 @@ impl ElectionContext<'_> {
 /// One election, from LOOKING to a leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Election {
-    clock: i64,
+    /// The round (Apache's `logicalclock`).
+    pub(crate) clock: i64,
     /// This server's vote for itself; [`Vote::NONE`] if it is not a voter.
-    own: Vote,
+    pub(crate) own: Vote,
+    /// The best vote so far, which this server broadcasts.
     proposal: Vote,
+    /// The votes of this round (Apache's `recvset`).
     received: BTreeMap<ServerId, ReceivedVote>,
+    /// The votes of servers that follow or lead, from any round (Apache's `outofelection`).
     out_of_election: BTreeMap<ServerId, ReceivedVote>,
-    /// A quorum agrees: until when a better vote may still come.
+    /// Set while a quorum agrees: the end of the wait for a better vote.
     finalize_at_ms: Option<u64>,
-    /// The election does not end with `held_leader` before this time: the backoff after failed roles.
-    hold_until_ms: u64,
-    held_leader: ServerId,
+    pauses: Pauses,
     /// A notification was ignored because of [`ElectionContext::rejoin_at_ms`] or a hung disk.
-    is_staying_out: bool,
+    pub(crate) is_staying_out: bool,
     resend_at_ms: u64,
     resend_interval_ms: u64,
     /// The time of the last reply to each non-participant.
@@ -214,8 +226,7 @@ impl Election {
             received: BTreeMap::new(),
             out_of_election: BTreeMap::new(),
             finalize_at_ms: None,
-            hold_until_ms: pauses.hold_until_ms,
-            held_leader: pauses.held_leader,
+            pauses,
             is_staying_out: false,
             resend_at_ms: step.now_ms + resend_interval_ms,
             resend_interval_ms,
@@ -225,22 +236,9 @@ impl Election {
         election
     }
 
-    pub(crate) const fn clock(&self) -> i64 {
-        self.clock
-    }
-
-    pub(crate) const fn own(&self) -> Vote {
-        self.own
-    }
-
     /// The server for which this one votes.
     pub(crate) fn candidate(&self) -> Option<ServerId> {
         (self.proposal != Vote::NONE).then_some(self.proposal.leader)
-    }
-
-    /// Whether this server may have ignored a leader, because of a local failure or a hung disk.
-    pub(crate) const fn is_staying_out(&self) -> bool {
-        self.is_staying_out
     }
 
     pub(crate) fn notification(&self, context: &ElectionContext<'_>) -> Notification {
@@ -295,10 +293,10 @@ impl Election {
             self.resend_interval_ms = self.resend_interval_ms.saturating_mul(2).min(longest_ms);
             self.resend_at_ms = step.now_ms + self.resend_interval_ms;
         }
-        self.conclude(step.now_ms, context).or_else(|| self.settle(step.now_ms, context))
+        self.conclude(step.now_ms, context).or_else(|| self.recount_after_hold(step.now_ms, context))
     }
 
-    /// A message of a server, voter or not.
+    /// Handles a notification from any server. Returns the result if that ends the election.
     pub(crate) fn receive(
         &mut self,
         from: ServerId,
@@ -323,13 +321,15 @@ impl Election {
             return None;
         }
         let received = ReceivedVote::of(notification);
+        let is_for_participant = context.members.takes_part(received.vote.leader);
         match received.state {
             ServerState::Looking => {
                 let me = context.config.server;
                 if self.proposal == Vote::NONE
                     && (!context.members.observes(me) || context.members.takes_part(me))
                 {
-                    // It may be a voter in the sender's pending configuration. Its empty vote would not move the sender to its round.
+                    // This server may be a voter in the sender's pending configuration. Its empty vote would
+                    // not move the sender to its round, so it takes the sender's round.
                     self.clock = self.clock.min(received.election_epoch);
                 }
                 if received.election_epoch < self.clock {
@@ -341,16 +341,12 @@ impl Election {
                     }
                     return None;
                 }
-                context
-                    .members
-                    .takes_part(received.vote.leader)
-                    .then(|| self.receive_looking(from, received, context, step))?
+                is_for_participant.then(|| self.receive_looking(from, received, context, step))?
             }
-            ServerState::Following | ServerState::Leading => context
-                .members
-                .takes_part(received.vote.leader)
-                .then(|| self.receive_settled(from, received, step.now_ms, context))?,
-            ServerState::Observing => None,
+            ServerState::Following | ServerState::Leading if is_for_participant => {
+                self.receive_settled(from, received, step.now_ms, context)
+            }
+            ServerState::Following | ServerState::Leading | ServerState::Observing => None,
         }
     }
 
@@ -371,8 +367,8 @@ impl Election {
             self.out_of_election.remove(&from);
             return None;
         }
-        let is_followed = context.accepts(received.vote, step.now_ms);
-        if !is_followed && received.vote.zxid > Zxid::ZERO && context.floor.is_some() {
+        let is_acceptable = context.accepts(received.vote, step.now_ms);
+        if !is_acceptable && received.vote.zxid > Zxid::ZERO && context.floor.is_some() {
             // The others may elect that candidate without this server, and send the result only on request.
             self.resend_interval_ms = URGENT_INTERVAL_MS;
             self.resend_at_ms = self.resend_at_ms.min(step.now_ms + context.config.finalize_wait_ms);
@@ -381,9 +377,9 @@ impl Election {
         if received.election_epoch > self.clock {
             self.clock = received.election_epoch;
             self.received.clear();
-            let is_better = is_followed && received.vote.beats(&self.own, context.members);
+            let is_better = is_acceptable && received.vote.beats(&self.own, context.members);
             self.propose(if is_better { received.vote } else { self.own }, context, step.effects);
-        } else if is_followed && received.vote.beats(&self.proposal, context.members) {
+        } else if is_acceptable && received.vote.beats(&self.proposal, context.members) {
             self.propose(received.vote, context, step.effects);
         } else if is_first_vote && received.vote != self.proposal && self.own != Vote::NONE {
             // The sender may still have followed the old leader when the first notification arrived, and dropped it.
@@ -393,8 +389,9 @@ impl Election {
         self.conclude(step.now_ms, context)
     }
 
-    /// Waits, waits a little for a better vote, or ends the round. The round ends early when every voter with a live link has
-    /// sent the same vote, or has already settled on that leader. A voter without a link is treated as dead.
+    /// Ends the round once a quorum agrees and the wait for a better vote is over. The round ends early when
+    /// every voter with a live link has sent the same vote, or already follows that leader. A voter without a
+    /// link is treated as dead.
     fn conclude(&mut self, now_ms: u64, context: &ElectionContext<'_>) -> Option<Elected> {
         if self.proposal.zxid < Zxid::ZERO {
             return None;
@@ -404,9 +401,9 @@ impl Election {
                 .get(&voter)
                 .is_some_and(|theirs| theirs.vote == self.proposal && theirs.election_epoch == self.clock)
         };
-        let is_first = context.is_empty && self.proposal.peer_epoch == Epoch(0);
+        let is_first_election = context.is_empty && self.proposal.peer_epoch == Epoch(0);
         if !is_elected(self.proposal.leader, agrees, context)
-            || is_first && context.members.silent_voter(context.peers_up).is_some()
+            || is_first_election && context.members.silent_voter(context.peers_up).is_some()
         {
             self.finalize_at_ms = None;
             return None;
@@ -420,8 +417,8 @@ impl Election {
         let unanimous = context.members.voters().into_iter().all(|voter| {
             agrees(voter)
                 || has_settled(voter)
-                // The link of a voter that has the data may be a moment away.
-                || (voter != context.config.server && !context.is_alive(voter) && !is_first)
+                // In the first election, a voter that has the data may be about to connect.
+                || (voter != context.config.server && !context.is_alive(voter) && !is_first_election)
         });
         let finalize_at_ms = *self.finalize_at_ms.get_or_insert(now_ms + context.config.finalize_wait_ms);
         if !self.is_held(self.proposal.leader, now_ms) && (unanimous || now_ms >= finalize_at_ms) {
@@ -440,13 +437,13 @@ impl Election {
         now_ms: u64,
         context: &ElectionContext<'_>,
     ) -> Option<Elected> {
-        if context.refused.has(received.vote.leader, now_ms) {
+        if context.refused.is_ignored(received.vote.leader, now_ms) {
             return None;
         }
         let is_held = self.is_held(received.vote.leader, now_ms);
         if received.election_epoch == self.clock {
             self.received.insert(from, received);
-            if !is_held && self.settled(&self.received, received, context) {
+            if !is_held && self.has_established_leader(&self.received, received, context) {
                 return Some(Elected { vote: received.vote, election_epoch: received.election_epoch });
             }
         }
@@ -455,7 +452,7 @@ impl Election {
             return None;
         }
         self.out_of_election.insert(from, received);
-        if !is_held && self.settled(&self.out_of_election, received, context) {
+        if !is_held && self.has_established_leader(&self.out_of_election, received, context) {
             self.clock = received.election_epoch;
             return Some(Elected { vote: received.vote, election_epoch: received.election_epoch });
         }
@@ -463,21 +460,21 @@ impl Election {
     }
 
     fn is_held(&self, leader: ServerId, now_ms: u64) -> bool {
-        leader == self.held_leader && now_ms < self.hold_until_ms
+        leader == self.pauses.held_leader && now_ms < self.pauses.hold_until_ms
     }
 
-    /// Counts the votes of a settled ensemble that arrived during the pause.
-    fn settle(&mut self, now_ms: u64, context: &ElectionContext<'_>) -> Option<Elected> {
-        if self.hold_until_ms == 0 || now_ms < self.hold_until_ms {
+    /// When the hold has ended, counts the votes of followers and leaders that arrived during it.
+    fn recount_after_hold(&mut self, now_ms: u64, context: &ElectionContext<'_>) -> Option<Elected> {
+        if self.pauses.hold_until_ms == 0 || now_ms < self.pauses.hold_until_ms {
             return None;
         }
-        self.hold_until_ms = 0;
-        let settled: Vec<_> =
-            self.out_of_election.iter().map(|(from, received)| (*from, *received)).collect();
-        settled.into_iter().find_map(|(from, received)| self.receive_settled(from, received, now_ms, context))
+        self.pauses.hold_until_ms = 0;
+        let votes: Vec<_> = self.out_of_election.iter().map(|(from, received)| (*from, *received)).collect();
+        votes.into_iter().find_map(|(from, received)| self.receive_settled(from, received, now_ms, context))
     }
 
-    fn settled(
+    /// Whether a quorum in `votes` names the leader in `received`, and that leader confirms that it leads.
+    fn has_established_leader(
         &self,
         votes: &BTreeMap<ServerId, ReceivedVote>,
         received: ReceivedVote,
@@ -497,7 +494,8 @@ impl Election {
 /// To follow it does not:
 ///
 /// 1. The leader of {1, 2, 3} logs a change to five, and dies. 2 and 3 never saw it, and elect 2.
-/// 2. 1 comes back. With itself there are not three of five that follow 2, so it would look for ever, as Apache's does.
+/// 2. 1 returns. Fewer than three of its five voters follow 2, so it would stay LOOKING forever, as an Apache
+///    server does.
 fn is_elected(leader: ServerId, agrees: impl Fn(ServerId) -> bool, context: &ElectionContext<'_>) -> bool {
     let members = context.members;
     if leader == context.config.server {

@@ -1,12 +1,17 @@
-//! What the votes of a round show about its result, for a member that is or was a candidate.
+//! Predicts from the votes of a round whether the election can succeed without this member as a candidate.
+//!
+//! A member whose attempt to lead has failed is [unfit](crate::member::fitness). The prediction decides how
+//! long it waits before it is a candidate again.
 
 use super::{Election, ElectionContext, Vote};
 use crate::{member::fitness::Outlook, trust::ballot::Electorate};
 use zkfast_wire::{Epoch, Notification, ServerId, Zxid, vote::ServerState};
 
 impl Election {
-    /// `lost_leader` has led this member until this election. So it has at least this member's history, and
-    /// will not vote for a candidate that this member refuses. While it is silent, it counts as unfit.
+    /// Classifies the current round.
+    ///
+    /// `lost_leader` led this member until this election. So that server has at least this member's history,
+    /// and will not vote for a candidate that this member refuses. While it is silent, it counts as unfit.
     pub(crate) fn outlook(
         &self,
         context: &ElectionContext<'_>,
@@ -30,7 +35,9 @@ impl Election {
         }
         let best = votes().filter(|vote| members.is_electable(vote.leader)).map(|vote| vote.summary()).max();
         let may_agree = |voter| match vote_of(voter) {
-            Some(_) => electorate.present.get(&voter).is_none_or(|health| Some(health.owes()) <= best),
+            Some(_) => {
+                electorate.present.get(&voter).is_none_or(|health| Some(health.acknowledged()) <= best)
+            }
             None => context.is_alive(voter) && lost_leader != Some(voter),
         };
         if members.decides(may_agree) {

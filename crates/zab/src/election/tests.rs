@@ -138,8 +138,8 @@ fn a_voter_that_already_follows_the_candidate_is_not_waited_for() {
     }
 }
 
-/// Danger: the better candidate misses its leader first, and the other one learns of it only when the vote is sent again, 200 ms
-/// later; or two that cannot agree answer one another for ever.
+/// Danger: a server drops a better vote while it still follows the old leader, and gets it again only 200 ms
+/// later. Or two servers that cannot agree reply to each other forever.
 #[test]
 fn a_voter_that_joins_a_round_late_is_notified_once() {
     let mut fixture = Fixture::new(2, 3);
@@ -185,15 +185,15 @@ fn an_older_round_is_answered_and_a_newer_one_adopted() {
     // The newer round begins with the own vote again, and forgets the votes of the older one.
     fixture.effects.clear();
     fixture.receive(&mut election, 1, &notification_of(vote(1, 1, 1), 7, Looking), 10);
-    assert_eq!((election.clock(), election.proposal), (7, own));
+    assert_eq!((election.clock, election.proposal), (7, own));
     assert_eq!(fixture.sent(), [1, 3, 4, 5].map(|voter| (voter, own, 7)));
     assert!(election.received.keys().eq(&[ServerId(1), ServerId(2)]));
     // A better vote that arrives with a newer round is adopted at once.
     fixture.receive(&mut election, 1, &notification_of(better, 8, Looking), 10);
-    assert_eq!((election.clock(), election.proposal), (8, better));
+    assert_eq!((election.clock, election.proposal), (8, better));
 }
 
-/// Q24. Danger: a server that comes late joins a leader that leads nobody, or never finds the one that leads.
+/// Q24. Danger: a late server joins a leader that has no followers, or never finds the real leader.
 #[test]
 fn late_server_joins_the_established_leader() {
     let mut fixture = Fixture::new(1, 3);
@@ -203,10 +203,10 @@ fn late_server_joins_the_established_leader() {
     // The leader remembers another zxid of the same epoch (ZOOKEEPER-1805).
     let elected = fixture.receive(&mut election, 3, &notification_of(vote(3, 7, 2), 40, Leading), 10);
     assert_eq!(elected.map(|elected| elected.vote.leader), Some(ServerId(3)));
-    assert_eq!(election.clock(), 40);
+    assert_eq!(election.clock, 40);
 }
 
-/// Q24. Danger: the others remember a leader that is gone, and a new server follows nobody.
+/// Q24. Danger: a new server tries to follow a dead leader that the other servers still name.
 #[test]
 fn followers_alone_do_not_make_a_leader() {
     let mut fixture = Fixture::new(1, 5);
@@ -218,8 +218,8 @@ fn followers_alone_do_not_make_a_leader() {
     assert!(fixture.receive(&mut election, 5, &notification_of(leader, 40, Leading), 10).is_some());
 }
 
-/// Q24. Of two epochs of one server each is counted by itself; a server that uses the format of before 3.4.6 may remember the
-/// epoch before this epoch's (ZOOKEEPER-1732).
+/// Q24. Votes for two epochs of the same leader are counted separately. The exception is a server older than
+/// 3.4.6, which may still name the previous epoch (ZOOKEEPER-1732).
 #[test]
 fn a_leader_of_another_epoch_is_another_leader() {
     for (version, is_joined) in [(2, false), (1, false), (0, true)] {
@@ -247,10 +247,11 @@ fn observers_and_strangers_are_answered_and_do_not_count() {
     fixture.effects.clear();
     assert_eq!(fixture.receive(&mut election, 9, &notification_of(vote(9, 99, 99), 99, Looking), 1), None);
     assert!(matches!(&fixture.effects[..], [Effect::Notify { to: ServerId(9), .. }]));
-    assert_eq!((election.clock(), election.proposal), (1, vote(1, 9, 1)));
+    assert_eq!((election.clock, election.proposal), (1, vote(1, 9, 1)));
 }
 
-/// Q26. Danger: servers that are up and cannot reach each other yet find each other minutes later; or fill the network.
+/// Q26. Danger: votes are resent so rarely that servers find each other minutes after an outage, or so often
+/// that they flood the network.
 #[test]
 fn unanswered_notifications_back_off() {
     let mut fixture = Fixture::new(1, 3);

@@ -6,18 +6,19 @@
 //! 3. After the timeout, a follower that finds a quorum without the leader *deposes* it. All servers leave the epoch, and elect
 //!    (`node/deposition.rs`).
 //! 4. A server that is still cut off [`OUTAGE_MS`] later ends its role, so that its clients move to other
-//!    servers. It stays if too few of those were running to form a quorum.
+//!    servers. It keeps its role if the other running servers were too few for a quorum.
 //!
 //! Safety does not depend on any of this. A deposition is an ordinary election, which any broken link may cause at any time.
 
-/// Heartbeats, and reports of a follower that misses them, in one timeout.
+/// The number of heartbeats in one `leaderTimeout`. A follower that misses its leader reports at the same
+/// rate.
 pub(crate) const MESSAGES_PER_TIMEOUT: u64 = 10;
 
 /// How long after the timeout a server waits for the network. With the default timeout, an outage of 3.5 s disconnects nobody, and
 /// the clients of an isolated server are elsewhere within 5 s.
 pub const OUTAGE_MS: u64 = 3000;
 
-/// The most time that counts between two ticks: twice their longest interval.
+/// A longer gap between two ticks counts only as this long. It is twice their longest regular interval.
 pub(crate) const TICK_GAP_MS_MAX: u64 = 100;
 
 /// Measures the time in which this server was running. A server that was stalled has read nothing, so that time says nothing

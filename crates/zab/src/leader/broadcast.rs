@@ -1,10 +1,9 @@
-//! Writes while the epoch is established: proposed, acknowledged by a quorum, committed in their order. Syncs and
-//! reconfigs take their places in that order.
+//! Zab's broadcast phase on the leader: it proposes writes, counts acknowledgements, and commits in order.
+//! Syncs and reconfigs take their places in that order.
 
 use super::{Leading, PingRound};
 use crate::{
-    effect::LinkId,
-    effect::{Effect, EndReason, Step},
+    effect::{Effect, EndReason, LinkId, Step},
     member::{Outcome, Replica},
     membership::quorum::Quorum,
     membership::{Membership, counts_alike},
@@ -15,8 +14,8 @@ use bytes::Bytes;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Ensemble, Packet, ServerId, Zxid, extension::Capabilities};
 
-/// Syncs that wait at once. Each belongs to a request of a learner's client, whose number in flight the
-/// client cores bound; beyond this the learner's link is closed.
+/// The limit on pending syncs; a learner that exceeds it is disconnected. The client cores of a correct
+/// learner limit their requests in flight to fewer.
 const PENDING_SYNCS_MAX: usize = 65_536;
 
 /// A learner's sync that is not answered.
@@ -25,7 +24,7 @@ pub(super) struct PendingSync {
     pub(super) link: LinkId,
     /// The last proposal before it.
     after: Zxid,
-    /// When it arrived, unless it needs no confirmation.
+    /// The round of PINGs at its arrival; `None` if a quorum need not confirm the leader for it.
     round: Option<PingRound>,
 }
 
@@ -33,7 +32,7 @@ pub(super) struct PendingSync {
 #[derive(Clone, Debug)]
 pub(super) struct ProposedChange {
     zxid: Zxid,
-    /// For observers.
+    /// The log record, which observers get with the commit.
     record: Bytes,
     /// The epoch ends with this change, and another voter leads the next one.
     ends_epoch: bool,
@@ -57,7 +56,8 @@ impl Leading {
         (next.counter() != u32::MAX).then_some(next)
     }
 
-    /// `LeaderProcessRequest` and `LeaderBroadcastPROPOSE` in one: no learner joins in between.
+    /// Proposes and logs a transaction in one step, so no learner can join in between (TLA+:
+    /// `LeaderProcessRequest`, `LeaderBroadcastPROPOSE`).
     pub(crate) fn submit(&mut self, member: &mut Replica, zxid: Zxid, record: Bytes, step: &mut Step) {
         self.propose(member, Run::single(zxid), step.now_ms, |link| {
             step.effects
@@ -89,11 +89,11 @@ impl Leading {
     /// Whether the learner on this link may forward requests.
     pub(crate) fn accept_requests(&mut self, link: LinkId, now_ms: u64) -> bool {
         let Some(progress) = self.links.get_mut(link) else { return false };
-        progress.note_received(now_ms);
+        progress.received_ms = now_ms;
         progress.stage == Stage::Active
     }
 
-    /// `LeaderProcessACK`.
+    /// Counts a follower's ACK (TLA+: `LeaderProcessACK`).
     pub(super) fn acked(
         &mut self,
         member: &mut Replica,
@@ -113,12 +113,13 @@ impl Leading {
         self.try_commit(member, step.effects)
     }
 
-    /// `LeaderTryToCommit`. An acknowledgement covers all before it, so commits are a range and in order by nature.
+    /// Commits all that a quorum has acknowledged (TLA+: `LeaderTryToCommit`). An ACK covers all earlier
+    /// proposals, so the commits are one ordered range.
     pub(super) fn try_commit(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) -> Outcome {
         let agreed = if Mutation::CommitWithoutQuorum.is_on() {
             self.acks.highest()
         } else {
-            member.members.reached(|voter| self.acks.of(voter))
+            member.members.reached(|voter| self.acks.last_acked(voter))
         };
         let Some(last) = agreed.filter(|agreed| *agreed > member.history.committed()) else { return Ok(()) };
         if let Some(change) = self.change.take_if(|change| change.zxid <= last) {
@@ -180,16 +181,18 @@ impl Leading {
         }
     }
 
-    // Syncs (S23). One is answered after the last proposal before it, and after a quorum has confirmed this leader.
+    // Syncs (S23). A sync is answered after the last proposal before it is committed, and after a quorum has
+    // confirmed this leader.
     //
-    // Apache's leader asks no quorum:
+    // Apache's leader skips that confirmation, which allows a stale read:
     // 1. The leader is cut off, and does not know it. The others elect another one, which acknowledges a write.
     // 2. A client of the old leader, which has learned of that write, syncs and reads. It gets the value from before.
     //
-    // A voter confirms the leader by something that it sent after the sync was made: the sync itself, the answer to a later PING, or
-    // the ACK of a later proposal. It had promised no later epoch then. If a quorum has not, no later leader has committed anything.
+    // A voter confirms the leader by something that it sent after the sync was made: the sync itself, the
+    // answer to a later PING, or the ACK of a later proposal. The voter had promised no later epoch then. If
+    // that holds for a quorum, no later leader has committed anything.
 
-    /// `Leader.processSync`.
+    /// Queues a learner's sync, and answers it if it need not wait (`Leader.processSync`).
     pub(crate) fn sync(&mut self, member: &Replica, link: LinkId, step: &mut Step) {
         let Some(progress) = self.links.get(link) else { return };
         if Mutation::SyncAnsweredEarly.is_on() {
@@ -221,7 +224,8 @@ impl Leading {
         }
     }
 
-    /// Answers the syncs that were made before `zxid` was proposed. It is about to be committed, which confirms them.
+    /// Answers the syncs that were made before `zxid` was proposed. That transaction is about to be
+    /// committed, which confirms them.
     fn answer_syncs_before(&mut self, zxid: Zxid, effects: &mut Vec<Effect>) {
         while let Some(sync) = self.pending_syncs.pop_front_if(|sync| sync.after < zxid) {
             effects.push(Effect::Send { link: sync.link, packet: Packet::Sync });
@@ -252,7 +256,7 @@ impl Leading {
     }
 
     /// A voter of `ensemble` that would abstain after the change: a zkfast learner without `reconfigEnabled`.
-    /// Only a leader that records moves is told.
+    /// Learners announce that key only to a leader with `keeps_connections`.
     pub(crate) fn fixed_voter(&self, member: &Replica, ensemble: &Ensemble) -> Option<ServerId> {
         if !member.config.extensions.keeps_connections || counts_alike(member.members.committed(), ensemble) {
             return None;
@@ -294,7 +298,7 @@ impl Leading {
             && new.voters().any(|voter| is_behind_master(voter.id))
     }
 
-    /// Both quorums have the reconfig.
+    /// Commits a reconfig that the old and the new quorum have acknowledged.
     #[cold]
     fn activate(
         &mut self,

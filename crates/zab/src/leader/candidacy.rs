@@ -1,7 +1,8 @@
 //! Decides when a candidate stops waiting for its followers.
 //!
-//! Apache's candidate waits for initLimit, and no other server can lead meanwhile. This one returns to the
-//! election as soon as the voters that may still come are no quorum.
+//! A *candidate* here is an elected leader whose epoch is not established yet. Apache's candidate waits for
+//! initLimit, and no other server can lead meanwhile. A zkfast candidate returns to the election as soon as
+//! the voters that may still connect are too few for a quorum.
 
 use super::{Leading, Phase};
 use crate::{
@@ -11,19 +12,20 @@ use crate::{
 };
 use zkfast_wire::{Notification, ServerId, vote::ServerState};
 
-/// What a voter has shown since this server was elected.
+/// A voter's behaviour since this server was elected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stance {
-    /// It has connected, or has replied that it follows this server.
+    /// The voter has connected, or has replied that it follows this server.
     Follows,
-    /// Its last vote was for another server.
-    Elsewhere,
-    /// It has opened a later round, for example because it cannot connect. Only its link counts from then on.
-    GoneOn,
+    /// The voter's last vote was for another server.
+    VotesForOther,
+    /// The voter has opened a later round, for example because it cannot connect. Only its link counts from
+    /// then on.
+    InLaterRound,
 }
 
 impl Leading {
-    /// Records a vote. Returns whether this candidate has lost its voters by it.
+    /// Records a vote. Returns whether this candidate now has too few voters.
     pub(crate) fn is_outvoted(
         &mut self,
         member: &Replica,
@@ -35,12 +37,13 @@ impl Leading {
             return false;
         }
         let is_looking = vote.state == ServerState::Looking;
-        if is_looking && vote.election_epoch > member.voting.round() {
-            self.stances.insert(from, Stance::GoneOn);
+        if is_looking && vote.election_epoch > member.voting.round {
+            self.stances.insert(from, Stance::InLaterRound);
             self.unlinked_gone_ms = now_ms;
-        } else if self.stances.get(&from) != Some(&Stance::GoneOn) && self.links.link_of(from).is_none() {
+        } else if self.stances.get(&from) != Some(&Stance::InLaterRound) && self.links.link_of(from).is_none()
+        {
             match (vote.leader == self.me, is_looking) {
-                (false, _) => self.stances.insert(from, Stance::Elsewhere),
+                (false, _) => self.stances.insert(from, Stance::VotesForOther),
                 (true, false) => self.stances.insert(from, Stance::Follows),
                 (true, true) => self.stances.remove(&from),
             };
@@ -54,20 +57,22 @@ impl Leading {
             && !member.members.decides(|voter| voter == self.me || self.is_expected(member, voter, now_ms))
     }
 
+    /// Whether `voter` may still help to establish the epoch.
     fn is_expected(&self, member: &Replica, voter: ServerId, now_ms: u64) -> bool {
         match (self.stances.get(&voter), self.links.link_of(voter)) {
-            (Some(Stance::Elsewhere | Stance::GoneOn), _) => false,
-            // In discovery its ACKEPOCH may not have counted. Afterwards it waits until the epoch is established.
+            (Some(Stance::VotesForOther | Stance::InLaterRound), _) => false,
+            // The voter has sent ACKEPOCH and waits. During discovery it helps only if its promise counted.
+            // After discovery it would not be synchronised before the epoch is established.
             (_, Some(link)) if matches!(self.links[link].stage, Stage::AwaitElection { .. }) => {
                 matches!(self.phase, Phase::Discovery(_)) && self.promised.contains_key(&voter)
             }
             (_, Some(_)) => true,
             (_, None) if now_ms < self.unlinked_gone_ms => true,
-            (_, None) if !member.voting.peers_up().contains(&voter) => false,
+            (_, None) if !member.voting.peers_up.contains(&voter) => false,
             (Some(Stance::Follows), None) => true,
-            // It takes its role, and replies to the next poll.
+            // The voter may still be taking its role. It then replies to this server's next notification.
             (None, None) => {
-                !overdue(now_ms, member.voting.role_began_ms(), member.deadlines.half_tick + FOLLOW_MS_MAX)
+                !overdue(now_ms, member.voting.role_began_ms, member.deadlines.half_tick + FOLLOW_MS_MAX)
             }
         }
     }

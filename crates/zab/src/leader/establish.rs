@@ -2,8 +2,7 @@
 
 use super::{Leading, Phase, Stance};
 use crate::{
-    effect::LinkId,
-    effect::{Effect, EndReason, EpochFile, Service, Step},
+    effect::{Effect, EndReason, EpochFile, LinkId, Service, Step},
     election::discovery::{Discovery, FORGOTTEN},
     member::{Outcome, Replica},
     membership::Membership,
@@ -21,7 +20,7 @@ use zkfast_wire::{
 const EPOCH_LEAP_MAX: i64 = 1 << 16;
 
 impl Leading {
-    /// `LeaderProcessFOLLOWERINFO`.
+    /// Handles FOLLOWERINFO or OBSERVERINFO (TLA+: `LeaderProcessFOLLOWERINFO`).
     pub(super) fn learner_info(
         &mut self,
         member: &mut Replica,
@@ -53,14 +52,14 @@ impl Leading {
         if let Some(older) = info.server.and_then(|server| self.links.link_of(server)) {
             self.close(older, EndReason::Superseded, step.effects);
         }
-        let decided =
+        let is_epoch_stored =
             !matches!(self.phase, Phase::Discovery(Discovery::Connecting { .. } | Discovery::Saving { .. }));
         self.links[link].introduce(&info);
         let voter = self.links[link].voter(&member.members);
         if let Some(voter) = voter {
             self.stances.insert(voter, Stance::Follows);
         }
-        if decided || matches!(self.phase, Phase::Discovery(Discovery::Saving { .. })) {
+        if is_epoch_stored || matches!(self.phase, Phase::Discovery(Discovery::Saving { .. })) {
             if voter.is_some() && info.accepted_epoch > self.epoch && !self.has_diverged(member, info.server)
             {
                 // The learner promised a later epoch to a leader that was never established, so it cannot follow this leader.
@@ -68,7 +67,7 @@ impl Leading {
                 member.epochs.promised_by_others = info.accepted_epoch;
                 return Err(EndReason::OldEpoch);
             }
-            if decided {
+            if is_epoch_stored {
                 self.links[link].send_leader_info(
                     link,
                     self.epoch,
@@ -87,9 +86,10 @@ impl Leading {
     /// would otherwise have chosen a later one. A new election cannot reconcile the two histories, so this epoch continues. The
     /// leader sends the voter its epoch, as Apache's does, and the voter refuses it.
     fn has_diverged(&self, member: &Replica, server: Option<ServerId>) -> bool {
-        server.and_then(|server| member.voting.candidate_epoch(server)) > Some(self.epoch)
+        server.and_then(|server| member.voting.candidate_epochs.get(&server).copied()) > Some(self.epoch)
     }
 
+    /// Counts a server's acceptedEpoch. Once a quorum is counted, chooses the new epoch and stores it.
     pub(super) fn introduced(
         &mut self,
         member: &mut Replica,
@@ -142,7 +142,8 @@ impl Leading {
         self.try_finish_discovery(member, step);
     }
 
-    /// `LeaderProcessACKEPOCH`.
+    /// Handles ACKEPOCH (TLA+: `LeaderProcessACKEPOCH`). `current_epoch` is `None` if it is not a new
+    /// promise.
     pub(super) fn ack_epoch(
         &mut self,
         member: &mut Replica,
@@ -159,9 +160,10 @@ impl Leading {
             return self.synchronise_waiting(member, step);
         }
         if let Some(current_epoch) = current_epoch.or(Mutation::EpochAckedTwice.is_on().then_some(Epoch(0))) {
-            // A newcomer votes only in the pending configuration and lacks its record. It may be ahead, because a quorum of the
-            // committed configuration covers any commits that it holds. It may have been synchronised by a leader that failed,
-            // and cannot stand for election itself.
+            // A newcomer votes only in the pending configuration and lacks its record. A leader that later
+            // failed may have synchronised it, and it cannot be a candidate itself. So it is allowed to be
+            // ahead. That is safe, because a quorum of the committed configuration has every commit that it
+            // holds.
             let is_newcomer = voter.is_some_and(|voter| member.members.is_newcomer(voter, last));
             if !is_newcomer && is_ahead(member, StateSummary { current_epoch, last }) {
                 // The follower may hold commits that this server lacks. Any leader that the follower elects will have them.
@@ -228,7 +230,8 @@ impl Leading {
 
     /// Whether a late voter's longer log must be kept until the epoch is established. With a quorum of 3 or more:
     ///
-    /// 1. B promises this epoch, loses its disk, and is refilled by the old leader, which D still confirms.
+    /// 1. B promises this epoch, loses its disk, and gets a snapshot from the old leader, which D still
+    ///    confirms.
     /// 2. D promises too, which completes discovery. The old leader commits 7 with B and C.
     /// 3. B or C arrives here. If it were truncated, it would establish this epoch without 7.
     fn may_hold_commits(&self, member: &Replica, link: LinkId, last: Zxid) -> bool {
@@ -249,7 +252,8 @@ impl Leading {
         }
     }
 
-    /// A quorum, this server in it, holds the history of the epoch: all of it is committed.
+    /// Establishes the epoch once a quorum, including this server, holds its history. That commits the
+    /// history.
     fn try_establish(&mut self, member: &mut Replica, step: &mut Step) -> Outcome {
         // An observer also joins an epoch older than its acceptedEpoch, so it counts only after a new promise.
         let counts_observers = !Mutation::PromotedObserverIgnored.is_on();
@@ -315,7 +319,7 @@ impl Leading {
         }
     }
 
-    /// `LeaderProcessACKLD`.
+    /// Handles the ACK of NEWLEADER (TLA+: `LeaderProcessACKLD`).
     pub(super) fn new_leader_acked(
         &mut self,
         member: &mut Replica,
@@ -341,7 +345,7 @@ impl Leading {
 /// Whether a follower's history is ahead of the leader's (`StateSummary.isMoreRecentThan`).
 fn is_ahead(member: &Replica, mut follower: StateSummary) -> bool {
     let mut own = member.summary();
-    // A member whose refill was interrupted has stood for the epoch of its log, as it would after a restart.
+    // A member whose repair was interrupted was elected with the epoch of its log, as after a restart.
     if member.trust.condition() == Condition::Incomplete {
         own.current_epoch = own.current_epoch.max(own.last.epoch());
     }

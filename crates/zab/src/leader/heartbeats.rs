@@ -1,9 +1,12 @@
-//! The leader's heartbeats, which give each learner its timeout ([`crate::extensions::silence`]).
+//! The leader's heartbeats, by which learners detect a silent leader within `leaderTimeout`
+//! ([`crate::extensions::silence`]).
+//!
+//! A zkfast learner *subscribes* after UPTODATE, and echoes each heartbeat. The leader measures the round
+//! trip from the echoes, and sends each learner a timeout that allows for it.
 
 use crate::{
     deadlines::overdue,
-    effect::LinkId,
-    effect::{Effect, Step},
+    effect::{Effect, LinkId, Step},
     extensions::silence::{MESSAGES_PER_TIMEOUT, OUTAGE_MS, RunningClock},
     member::Replica,
     sync::learner_links::LearnerLinks,
@@ -28,10 +31,11 @@ struct Subscriber {
     scaled_round_trip: Option<u64>,
     /// When the last sample was taken.
     sampled_ms: u64,
+    /// For how long the leader has received nothing from this learner.
     unheard_ms: u64,
-    /// When it last showed on the election link that it follows this leader.
+    /// When the learner last showed on the election link that it follows this leader.
     notified_ms: Option<u64>,
-    /// Its last echo reported this leader as slow.
+    /// The learner's last echo reported this leader as slow.
     reports_slow: bool,
 }
 
@@ -64,7 +68,8 @@ impl LeaderHeartbeats {
         }
     }
 
-    /// Until the round trip is measured, each reply is answered at once. So the timeout applies soon after UPTODATE.
+    /// Handles a subscription or an echo. Until the round trip is measured, the next heartbeat is sent at
+    /// once, so the timeout applies soon after UPTODATE.
     pub(super) fn receive(
         &mut self,
         member: &Replica,
@@ -75,7 +80,8 @@ impl LeaderHeartbeats {
         let Subscriber { scaled_round_trip: scaled, sampled_ms, reports_slow, .. } =
             self.subscribers.entry(link).or_default();
         let is_new = scaled.is_none();
-        // A follower that was stalled echoes all queued heartbeats late. So there is one sample in a round trip, of bounded effect.
+        // A follower that was stalled echoes all queued heartbeats late. So only one sample is taken per
+        // round trip, and its value is capped.
         if let PeerExtension::Echo { sent_ms, is_slow } = reply
             && sent_ms >= *sampled_ms
         {
@@ -106,15 +112,19 @@ impl LeaderHeartbeats {
 
     /// Whether a quorum reports that it would be much faster without this leader.
     pub(super) fn is_slow(&self, member: &Replica, links: &LearnerLinks) -> bool {
-        member.members.decides(|voter| self.subscriber(links, voter).is_some_and(|it| it.reports_slow))
+        member
+            .members
+            .decides(|voter| self.subscriber(links, voter).is_some_and(|subscriber| subscriber.reports_slow))
     }
 
     /// Whether this leader has had no quorum for longer than a tolerated outage, on either kind of link, and
     /// its followers could serve without it. Otherwise its clients have nowhere to go.
     pub(super) fn is_cut_off(&self, member: &Replica, links: &LearnerLinks, now_ms: u64) -> bool {
-        let is_lost = |it: &Subscriber| {
-            it.unheard_ms >= it.timeout_ms(member) + OUTAGE_MS
-                && it.notified_ms.is_none_or(|at_ms| overdue(now_ms, at_ms, it.timeout_ms(member)))
+        let is_lost = |subscriber: &Subscriber| {
+            subscriber.unheard_ms >= subscriber.timeout_ms(member) + OUTAGE_MS
+                && subscriber
+                    .notified_ms
+                    .is_none_or(|at_ms| overdue(now_ms, at_ms, subscriber.timeout_ms(member)))
         };
         let is_present = |voter| {
             voter == member.config.server
@@ -126,7 +136,8 @@ impl LeaderHeartbeats {
             && member.members.decides(|voter| links.follower(voter).is_some())
     }
 
-    /// See [`Event::LongWork`](crate::Event::LongWork). The heartbeat precedes the commit, and so the work.
+    /// Turns the timeout off until `zxid` is applied, which may take long. The heartbeat that announces this
+    /// is sent before the commit, and so before the work begins.
     pub(super) fn announce_long_work(
         &mut self,
         member: &Replica,
@@ -144,7 +155,7 @@ impl LeaderHeartbeats {
         self.subscribers.retain(|link, subscriber| {
             let Some(progress) = links.get(*link) else { return false };
             subscriber.unheard_ms =
-                if last.is_recent(progress.received_ms()) { 0 } else { subscriber.unheard_ms + ran_ms };
+                if last.is_recent(progress.received_ms) { 0 } else { subscriber.unheard_ms + ran_ms };
             true
         });
         // A driver applies what is committed before it delivers a tick.
@@ -160,8 +171,9 @@ impl LeaderHeartbeats {
         self.sent_ms + member.config.extensions.leader_timeout_ms / MESSAGES_PER_TIMEOUT
     }
 
-    /// A learner that has not subscribed turns the timeout off for all. It would stay with a deposed leader for syncLimit, and an
-    /// Apache server would answer its clients while the next leader expires their sessions.
+    /// Whether `leaderTimeout` applies. One learner that has not subscribed turns it off for all. That
+    /// learner would stay with a deposed leader for syncLimit, and an Apache server would answer its clients
+    /// while the next leader expires their sessions.
     pub(super) fn is_on(&self, links: &LearnerLinks) -> bool {
         let mut serving = links.iter().filter(|(_, progress)| progress.stage == Stage::Active);
         self.long_work.is_none() && serving.all(|(link, _)| self.subscribers.contains_key(link))

@@ -1,11 +1,14 @@
-//! The leader's lease: since when a quorum is known to have followed it. And the leases of its learners, which rest on it.
+//! The leader's lease, which is the last time at which a quorum is known to have followed it. The leases of
+//! its learners derive from it.
+//!
+//! The leader puts a *stamp*, a rising number that includes the send time, into the zxid of each PING.
+//! Learners echo it.
 //!
 //! A voter that answers a PING had promised no later epoch when that PING was sent. If a quorum has answered PINGs that were sent
 //! at `t` or later, no other leader was established by `t`, and any later one gives every session its full timeout.
 
 use crate::{
-    effect::LinkId,
-    effect::{Effect, Step},
+    effect::{Effect, LinkId, Step},
     member::Replica,
     sync::learner_links::LearnerLinks,
     sync::progress::{Progress, Stage},
@@ -42,7 +45,7 @@ impl Pings {
         PingRound(if Mutation::SyncConfirmedByOldPing.is_on() { 0 } else { self.stamp })
     }
 
-    /// False if `echoed` is no stamp of this leader.
+    /// Records a learner's reply to a PING. Returns false if `echoed` is not a stamp of this leader.
     pub(super) fn note_answer(&self, progress: &mut Progress, echoed: Zxid) -> bool {
         let stamp = stamp_of(echoed);
         if stamp > self.stamp {
@@ -60,13 +63,13 @@ impl Pings {
     pub(super) fn send(
         &mut self,
         links: &LearnerLinks,
-        is_asked: impl Fn(&Progress) -> bool,
+        is_recipient: impl Fn(&Progress) -> bool,
         step: &mut Step,
     ) {
         self.sent_ms = Some(step.now_ms);
         self.stamp = (self.stamp + 1).max(step.now_ms << SEQUENCE_BITS);
         for (link, progress) in links.iter() {
-            if progress.stage == Stage::Active && is_asked(progress) {
+            if progress.stage == Stage::Active && is_recipient(progress) {
                 step.effects.push(Effect::Send {
                     link: *link,
                     packet: Packet::Ping { zxid: stamp_zxid(self.stamp), touched: None },
@@ -80,8 +83,8 @@ impl Pings {
         self.confirmed_stamp > round.0
     }
 
-    /// Has a quorum confirm this leader as of now. One round of PINGs is in flight at a time, and the syncs that arrive
-    /// meanwhile share the next.
+    /// Requests a quorum's confirmation that this server still leads. One round of PINGs is in flight at a
+    /// time, and the syncs that arrive meanwhile share the next.
     pub(super) fn confirm(&mut self, member: &Replica, links: &LearnerLinks, step: &mut Step) {
         self.unconfirmed = Some(PingRound(self.stamp));
         if self.confirmed_stamp == self.stamp {
@@ -107,6 +110,7 @@ impl Pings {
     }
 }
 
+/// Answers the lease requests on `link` that arrived before a quorum last followed this leader.
 pub(super) fn grant(member: &Replica, links: &mut LearnerLinks, link: LinkId, step: &mut Step) {
     // A voter's lease starts at the time of its request, which also proves that it followed this leader then.
     if let Some(followed_ms) = followed_by_quorum_ms(member, links, links[link].follower(), step.now_ms) {

@@ -1,12 +1,14 @@
 //! Leading: discovery, synchronisation, broadcast (Q47, Q49-Q52, Q56-Q59; ZooKeeper's `Leader`, `LearnerHandler`).
 //!
-//! Three things are counted, each by a quorum with this server in it: promises (ACKEPOCH), histories (ACK of
-//! NEWLEADER), and then proposals (ACK). This server counts as any other voter does: when its own disk has it.
+//! The leader needs three quorums in turn, each including itself: of promises (ACKEPOCH), of histories (ACK
+//! of NEWLEADER), and of each proposal (ACK). Like any other voter, it counts only once its own disk has the
+//! data.
+//!
+//! Names such as `LeaderProcessACK` are actions in ZooKeeper's TLA+ specification.
 
 use crate::{
     deadlines::overdue,
-    effect::LinkId,
-    effect::{Effect, EndReason, Step},
+    effect::{Effect, EndReason, LinkId, Step},
     election::discovery::Discovery,
     leader::tally::Acknowledgements,
     member::{Outcome, Replica},
@@ -53,6 +55,7 @@ enum Phase {
     Established,
 }
 
+/// The state of a leader, from its election until it steps down.
 #[derive(Clone, Debug)]
 pub(crate) struct Leading {
     phase: Phase,
@@ -65,39 +68,36 @@ pub(crate) struct Leading {
     pub(crate) unlinked_gone_ms: u64,
     /// The other voters whose promises counted in discovery, and where their logs ended then.
     promised: BTreeMap<ServerId, Zxid>,
-    /// For each learner that has forgotten its promises, the round after which this leader must be confirmed.
+    /// For each learner that may have lost its promises: the round of PINGs that a quorum must answer before
+    /// that learner is synchronised.
     confirmations: BTreeMap<LinkId, PingRound>,
-    links: LearnerLinks,
+    pub(crate) links: LearnerLinks,
     acks: Acknowledgements,
+    /// The reconfig that is proposed and not committed.
     change: Option<ProposedChange>,
     /// The syncs of learners, oldest first.
     pending_syncs: VecDeque<PendingSync>,
     pings: Pings,
     heartbeats: LeaderHeartbeats,
     /// The leader proposes nothing more, and steps down when everything is committed.
-    is_draining: bool,
+    pub(crate) is_draining: bool,
     /// The learner that was last ordered to repair itself, and when.
     repair_order: Option<(LinkId, u64)>,
+    /// When the timeouts of the links were last checked.
     checked_ms: u64,
     /// Since when the voters that are up to date have been no quorum.
     stalled_since_ms: Option<u64>,
 }
 
 impl Leading {
-    /// Starts to lead. `parked` came while this server was still looking.
-    pub(crate) fn start(
-        member: &mut Replica,
-        parked: Vec<(LinkId, Option<LearnerInfo>)>,
-        step: &mut Step,
-    ) -> (Self, Outcome) {
-        let me = member.config.server;
-        let mut leading = Self {
+    pub(crate) fn new(member: &Replica, now_ms: u64) -> Self {
+        Self {
             phase: Phase::Discovery(Discovery::new(member.members.last_epoch())),
-            phase_since_ms: step.now_ms,
+            phase_since_ms: now_ms,
             epoch: Epoch(0),
-            me,
+            me: member.config.server,
             stances: BTreeMap::new(),
-            unlinked_gone_ms: step.now_ms + member.deadlines.half_tick,
+            unlinked_gone_ms: now_ms + member.deadlines.half_tick,
             promised: BTreeMap::new(),
             confirmations: BTreeMap::new(),
             links: LearnerLinks::default(),
@@ -105,39 +105,34 @@ impl Leading {
             change: None,
             pending_syncs: VecDeque::new(),
             pings: Pings::default(),
-            heartbeats: LeaderHeartbeats::new(step.now_ms),
+            heartbeats: LeaderHeartbeats::new(now_ms),
             is_draining: false,
             repair_order: None,
-            checked_ms: step.now_ms,
+            checked_ms: now_ms,
             stalled_since_ms: None,
-        };
-        let outcome = leading.introduced(
-            member,
-            Some(me),
-            member.epoch_floor().max(member.epochs.promised_by_others),
-            step,
-        );
-        if outcome.is_err() {
-            return (leading, outcome);
         }
+    }
+
+    /// Starts discovery. `parked` are the links of the learners that connected during the election.
+    pub(crate) fn start(
+        &mut self,
+        member: &mut Replica,
+        parked: Vec<(LinkId, Option<LearnerInfo>)>,
+        step: &mut Step,
+    ) -> Outcome {
+        let accepted = member.epoch_floor().max(member.epochs.promised_by_others);
+        self.introduced(member, Some(self.me), accepted, step)?;
         for (link, info) in parked {
-            leading.up(link, step);
+            self.links.accept(link, step);
             if let Some(info) = info {
-                let outcome = leading.packet(member, link, Packet::LearnerInfo(info), step);
-                if outcome.is_err() {
-                    return (leading, outcome);
-                }
+                self.packet(member, link, Packet::LearnerInfo(info), step)?;
             }
         }
-        (leading, Ok(()))
+        Ok(())
     }
 
     pub(crate) const fn is_established(&self) -> bool {
         matches!(self.phase, Phase::Established)
-    }
-
-    pub(crate) const fn is_draining(&self) -> bool {
-        self.is_draining
     }
 
     pub(crate) fn synced_followers(&self) -> usize {
@@ -151,10 +146,6 @@ impl Leading {
         Learners { pending_syncs: self.pending_syncs.len(), ..self.links.counts(&member.members) }
     }
 
-    pub(crate) const fn links(&self) -> &LearnerLinks {
-        &self.links
-    }
-
     /// Through which transaction each voter that follows has acknowledged.
     pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (ServerId, Zxid)> {
         let active =
@@ -164,14 +155,6 @@ impl Leading {
 
     // Links
 
-    pub(crate) fn up(&mut self, link: LinkId, step: &mut Step) {
-        self.links.accept(link, step);
-    }
-
-    pub(crate) fn down(&mut self, link: LinkId) {
-        self.forget(link);
-    }
-
     fn close(&mut self, link: LinkId, because: EndReason, effects: &mut Vec<Effect>) {
         if self.forget(link) {
             effects.push(Effect::Close { link, because });
@@ -179,7 +162,7 @@ impl Leading {
     }
 
     /// Drops all state of a link, in particular its acknowledgements: see `tally.rs`.
-    fn forget(&mut self, link: LinkId) -> bool {
+    pub(crate) fn forget(&mut self, link: LinkId) -> bool {
         let Some(progress) = self.links.remove(link) else { return false };
         if let Some(server) = progress.follower()
             && !Mutation::AcksOutliveLink.is_on()
@@ -191,15 +174,6 @@ impl Leading {
         true
     }
 
-    pub(crate) fn close_all(&mut self, because: EndReason, effects: &mut Vec<Effect>) {
-        self.links.close_all(because, effects);
-    }
-
-    /// Gives up the links on which a packet that names the successor may still be queued. Their learners close them.
-    pub(crate) fn take_live_links(&mut self) -> Vec<LinkId> {
-        self.links.take_live()
-    }
-
     pub(crate) fn packet(
         &mut self,
         member: &mut Replica,
@@ -208,7 +182,7 @@ impl Leading {
         step: &mut Step,
     ) -> Outcome {
         let Some(progress) = self.links.get_mut(link) else { return Ok(()) };
-        progress.note_received(step.now_ms);
+        progress.received_ms = step.now_ms;
         match (progress.stage, packet) {
             (Stage::Greeting, Packet::LearnerInfo(info)) => {
                 return self.learner_info(member, link, info, step);
@@ -222,9 +196,10 @@ impl Leading {
             (Stage::AwaitAck { committed }, Packet::Ack { zxid }) if zxid == Zxid::new(self.epoch, 0) => {
                 return self.new_leader_acked(member, link, committed, step);
             }
-            // Apache's followers log what came before NEWLEADER in a thread of their own and acknowledge each record of
-            // it, before or after NEWLEADER (ZOOKEEPER-4685). What earlier epochs left is counted with NEWLEADER alone;
-            // a proposal of this epoch may be acknowledged only this once, so it is kept until NEWLEADER is.
+            // Apache's followers log what came before NEWLEADER in a thread of their own and acknowledge each
+            // record of it, before or after NEWLEADER (ZOOKEEPER-4685). The ACK of NEWLEADER covers the
+            // records of earlier epochs. A proposal of this epoch may be acknowledged only once, so that ACK
+            // is kept until NEWLEADER is acknowledged.
             (Stage::AwaitAck { .. } | Stage::Synced | Stage::Active, Packet::Ack { zxid })
                 if zxid.epoch() < self.epoch => {}
             (Stage::AwaitAck { .. }, Packet::Ack { zxid })
@@ -285,7 +260,7 @@ impl Leading {
             assert!(
                 !is_checked
                     || Some(member.history.committed())
-                        >= member.members.reached(|voter| self.acks.of(voter))
+                        >= member.members.reached(|voter| self.acks.last_acked(voter))
             );
             assert!(member.epochs.current() == self.epoch);
         }
@@ -293,7 +268,7 @@ impl Leading {
 
     // Leases (`lease.rs`)
 
-    /// Asks every learner for a sign of life and for its session touches.
+    /// Sends every learner a stamped PING, which it answers with its session touches.
     pub(crate) fn heartbeat(&mut self, member: &mut Replica, step: &mut Step) {
         self.pings.send(&self.links, |_| true, step);
         self.renew_leases(member, step);
@@ -316,7 +291,8 @@ impl Leading {
         }
     }
 
-    /// A learner asks for its lease. It is answered once a quorum is known to have followed this leader when it asked.
+    /// Handles a learner's lease request. The reply waits until a quorum is known to have followed this
+    /// leader at the time of the request. Otherwise:
     ///
     /// 1. Of five servers, the leader and follower F are cut off. The others elect a new leader, which expires F's sessions.
     /// 2. The old leader goes on for syncLimit. If it answered F at once, F would go on answering the holder of a lock.
@@ -413,7 +389,7 @@ impl Leading {
         Ok(())
     }
 
-    /// See [`Node::quiet_until_ms`](crate::Node::quiet_until_ms).
+    /// The time before which a tick has nothing to send or to check.
     pub(crate) fn quiet_until_ms(&self, member: &Replica) -> u64 {
         match self.is_established() {
             true => self.heartbeats.next_ms(member).min(self.checked_ms + member.deadlines.half_tick),
@@ -436,7 +412,8 @@ impl Leading {
         }
     }
 
-    /// Without a quorum of voters that have replied in time, another leader may lead already: stop (Q58, Q59).
+    /// Ends the role unless a quorum of voters has replied in time, because another leader may exist already
+    /// (Q58, Q59).
     ///
     /// Voters that are not up to date count only for syncLimit. If this server's large packets are lost, they
     /// connect again and again, and never catch up.
@@ -472,8 +449,8 @@ impl Leading {
             && self.has_quorum(member, member.fitness.disk() != DiskState::Hung, can_vote)
     }
 
-    /// Whether the others are a quorum that is up to date and has disk space. `assumes_space` stands for those that
-    /// send no reports.
+    /// Whether the others are a quorum that is up to date and has disk space. With `assumes_space`, followers
+    /// that send no disk reports count as having space.
     pub(crate) fn has_successors_with_space(&self, member: &Replica, assumes_space: bool) -> bool {
         let has_space = |link: &Progress| match link.disk {
             Some(disk) => disk == DiskState::Working,
@@ -492,7 +469,7 @@ impl Leading {
 
     // Digests (`trust/repair.rs`)
 
-    /// Starts the repair of one member that differs from a quorum. That quorum stays, so the service goes on.
+    /// Starts the repair of one member whose digest differs from a quorum's. That quorum keeps serving.
     pub(crate) fn judge_digests(&mut self, member: &mut Replica, step: &mut Step) -> Outcome {
         let differing = || {
             self.links.iter().filter_map(|(link, learner)| {
@@ -508,7 +485,8 @@ impl Leading {
         let has_quorum = |delta| member.members.decides(|voter| delta_of(voter) == Some(delta));
         if !has_quorum(0) {
             let is_outvoted = differing().any(|(_, delta)| has_quorum(delta));
-            // That quorum may be the leader from which this member dissents, and its copies.
+            // If this member is `Dissenting`, that quorum may be the faulty former leader and the servers
+            // that copied its tree. So this member hands over, but keeps its data.
             let hands_over = is_outvoted && (dissents || member.begin_repair(Repair::Outvoted, step.now_ms));
             return if hands_over { self.hand_over(member) } else { Ok(()) };
         }

@@ -3,8 +3,8 @@
 //! An acknowledgement covers everything before it, because links are FIFO and logs are written in order. A follower's
 //! entry lives exactly as long as its link:
 //! 1. F logs 7 and acknowledges it; its link breaks before a quorum has 7.
-//! 2. F comes back. 7 is not committed, so F is asked to cut it off (`TRUNC`) and to log it again.
-//! 3. F loses power between the cut and the new flush: it does not hold 7 any more.
+//! 2. F reconnects. 7 is not committed, so the leader sends TRUNC and proposes 7 again.
+//! 3. F loses power between the truncation and the new flush, so it does not hold 7 any more.
 //! 4. Had the leader kept the acknowledgement of step 1, one more voter would commit 7 with F counted in.
 
 use zkfast_wire::{ServerId, Zxid};
@@ -32,7 +32,7 @@ impl Acknowledgements {
 
     /// The last zxid that `server` has acknowledged.
     #[inline]
-    pub(crate) fn of(&self, server: ServerId) -> Option<Zxid> {
+    pub(crate) fn last_acked(&self, server: ServerId) -> Option<Zxid> {
         self.acked.iter().find(|(other, _)| *other == server).map(|(_, acked)| *acked)
     }
 
@@ -51,7 +51,7 @@ mod tests {
 
     fn agreed(acks: &Acknowledgements, voters: usize) -> Option<Zxid> {
         let text: String = (0..voters).map(|id| format!("server.{id}=h:1:2\n")).collect();
-        Quorum::new(&Ensemble::parse(&text).unwrap()).unwrap().reached(|voter| acks.of(voter))
+        Quorum::new(&Ensemble::parse(&text).unwrap()).unwrap().reached(|voter| acks.last_acked(voter))
     }
 
     proptest! {
@@ -71,7 +71,7 @@ mod tests {
         }
     }
 
-    /// Danger: an acknowledgement of a proposal that the voter has since cut off commits it.
+    /// Danger: an acknowledgement of a proposal that the voter has since truncated commits it.
     #[test]
     fn closed_link_loses_its_acknowledgements() {
         let mut tally = Acknowledgements::default();

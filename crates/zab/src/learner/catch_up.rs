@@ -1,16 +1,17 @@
-//! A learner between the leader's plan and UPTODATE: it takes in history and the first proposals (Q50, Q53, Q55).
+//! A learner between DIFF, TRUNC or SNAP and UPTODATE, while it receives history and the first proposals
+//! (Q50, Q53, Q55).
 //!
-//! What must be durable when, and what happens otherwise:
+//! The history must be durable before NEWLEADER is acknowledged. Otherwise:
 //! 1. A leads with 1..9 committed by A and B; C, at 5, joins. A sends 6..9 and NEWLEADER.
 //! 2. Suppose C acknowledges NEWLEADER with 6..9 still in memory (ZOOKEEPER-3023, 3911, 4646, 4785). A counts C.
 //! 3. C loses power. So does B. C and B restart: both at 5 if B was synced the same way. 6..9 are lost.
 //!
-//! And if C stores currentEpoch first (ZOOKEEPER-4643), it comes back with an old history and a new epoch, wins the
-//! election against B, which has 6..9 and the old epoch, and has B cut them off. Hence, in this order: history
+//! If C stores currentEpoch first (ZOOKEEPER-4643), it restarts with an old history and a new epoch. It wins
+//! the election against B, which has 6..9 and the old epoch, and B truncates them. So the order is: history
 //! durable, currentEpoch durable, ACK. No proposal is acknowledged before that (ZOOKEEPER-4685).
 //!
-//! Every proposal is logged as it comes, committed or not, and known to the tail, so a COMMIT right after NEWLEADER
-//! finds it (ZOOKEEPER-4394) and nothing is left out of what this server may later hand on as leader (ZOOKEEPER-4925).
+//! Every proposal is logged on arrival, committed or not. So a COMMIT right after NEWLEADER finds its
+//! proposal (ZOOKEEPER-4394), and the log has no gaps if this server later leads (ZOOKEEPER-4925).
 
 use crate::{
     effect::{Effect, EndReason},
@@ -25,8 +26,9 @@ use zkfast_wire::Zxid;
 pub(crate) struct CatchUp {
     /// The end of the log directly after DIFF, TRUNC or SNAP.
     base: Zxid,
-    /// The last transaction that the leader called committed.
-    committed: Zxid,
+    /// The last transaction for which the leader sent a COMMIT. It is committed once the epoch is
+    /// established.
+    pub(super) committed: Zxid,
 }
 
 impl CatchUp {
@@ -34,12 +36,8 @@ impl CatchUp {
         Self { base, committed: base }
     }
 
-    /// Everything through this one is committed once the leader's epoch is established.
-    pub(crate) const fn committed(&self) -> Zxid {
-        self.committed
-    }
-
-    /// `FollowerProcessPROPOSALInSync`. An Apache leader may repeat what a snapshot already shows.
+    /// Logs a proposal (TLA+: `FollowerProcessPROPOSALInSync`). An Apache leader may repeat what a snapshot
+    /// already shows.
     pub(crate) fn proposal(
         &self,
         member: &mut Replica,
@@ -53,8 +51,9 @@ impl CatchUp {
         log_proposal(member, zxid, record, effects)
     }
 
-    /// `FollowerProcessCOMMITInSync`. The transaction is applied at once, so that a long history need not be kept in memory. No
-    /// client is served before UPTODATE, and a truncation can undo it.
+    /// Handles a COMMIT (TLA+: `FollowerProcessCOMMITInSync`). The transaction is applied at once, so that a
+    /// long history need not be kept in memory. No client is served before UPTODATE, and a truncation can
+    /// undo it.
     pub(crate) fn commit(&mut self, member: &mut Replica, zxid: Zxid, effects: &mut Vec<Effect>) -> Outcome {
         if zxid <= self.base {
             return Ok(());

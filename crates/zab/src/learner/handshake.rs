@@ -3,8 +3,7 @@
 use super::{Learner, Stage};
 use crate::{
     deadlines::overdue,
-    effect::LinkId,
-    effect::{Effect, EndReason, Step},
+    effect::{Effect, EndReason, LinkId, Step},
     election::discovery::FORGOTTEN,
     learner::catch_up::CatchUp,
     masters::MasterChoice,
@@ -16,17 +15,22 @@ use zkfast_wire::{
     vote::ServerState,
 };
 
-/// The least time that counts as one failed dial, whatever the pause between two dials is.
+/// While dials keep failing, each period of at least this length counts as one failed dial.
 const TRY_MS_MIN: u64 = 100;
 
-/// For how long a leader without an election link may have been silent on its quorum port.
+/// A leader whose election link has closed counts as dead after this silence on its quorum port.
 const SILENCE_MS_MAX: u64 = 500;
 
 /// A voter that has left for lack of memory dials a new leader so much later. By then the others have usually
 /// established the epoch, and the leader need not send it a tree that it cannot hold.
 const STAND_BACK_MS: u64 = 1000;
 
-/// See [`MasterChoice::next`](crate::masters::MasterChoice::next). Only a leader's history can show whether this server's has diverged.
+/// The last zxid in the ACKEPOCH of a recovering member, which any leader answers with a snapshot. With -1,
+/// an Apache leader would not count the promise.
+const BELOW_EVERY_LOG: Zxid = Zxid(-3);
+
+/// The observer master to dial next, and the delay in milliseconds; `None` to dial the leader. A server that
+/// may have diverged dials the leader, because only the leader's history can decide that.
 fn choose_master(member: &mut Replica, leader: ServerId, now_ms: u64) -> Option<(ServerId, u64)> {
     // A leader may need an observer that is being promoted, and no master serves before that leader is established.
     if member.distrusts_zxids() || member.members.takes_part(member.config.server) {
@@ -38,7 +42,7 @@ fn choose_master(member: &mut Replica, leader: ServerId, now_ms: u64) -> Option<
             *voter != leader && *voter != member.config.server && !member.voting.is_deposed(*voter)
         })
         .collect();
-    let may_wait = member.clients.followed().is_some() && !member.clients.is_suspended();
+    let may_wait = member.clients.followed.is_some() && !member.clients.is_suspended();
     member.masters.as_mut()?.next(&member.config, &followers, may_wait, now_ms)
 }
 
@@ -105,19 +109,15 @@ impl Learner {
     }
 
     pub(super) fn dial(&self, effects: &mut Vec<Effect>) {
-        effects.push(match self.master() {
+        effects.push(match self.master {
             Some(master) => Effect::DialMaster { master },
             None => Effect::Dial { leader: self.leader },
         });
     }
 
-    pub(crate) const fn master(&self) -> Option<ServerId> {
-        self.master
-    }
-
     /// The server at the other end of the link.
     fn source(&self) -> ServerId {
-        self.master().unwrap_or(self.leader)
+        self.master.unwrap_or(self.leader)
     }
 
     pub(crate) fn up(&mut self, member: &Replica, link: LinkId, dialled: Option<ServerId>, step: &mut Step) {
@@ -141,24 +141,26 @@ impl Learner {
         step.effects.push(Effect::Send { link, packet });
     }
 
-    /// Whether the chosen leader, which has not answered yet, votes for another server, or is in another round: it was
-    /// started again, perhaps. It would keep the link without a reply, and counts no follower's vote, until initLimit.
-    /// A later round also ends a synchronisation, because the end of a stalled link may never arrive.
+    /// Whether `notification` shows that the chosen leader is no longer a candidate, for example after a
+    /// restart. That server would keep the link open without a reply until initLimit.
+    ///
+    /// Before LEADERINFO, a vote for another server or in another round is enough. A later round also ends a
+    /// synchronisation, because the close of a stalled link may never arrive.
     pub(crate) fn has_leader_withdrawn(
         &self,
         member: &Replica,
         from: ServerId,
         notification: &Notification,
     ) -> bool {
-        let is_other_round = notification.state == ServerState::Looking
-            && notification.election_epoch != member.voting.round();
+        let is_other_round =
+            notification.state == ServerState::Looking && notification.election_epoch != member.voting.round;
         let is_no_candidate = notification.state == ServerState::Looking && notification.zxid < Zxid::ZERO;
         let has_withdrawn = match self.stage {
             Stage::Dialling { .. } | Stage::AwaitLeaderInfo => {
                 notification.leader != from || is_other_round || is_no_candidate
             }
             Stage::Active { .. } => false,
-            _ => is_other_round && notification.election_epoch > member.voting.round(),
+            _ => is_other_round && notification.election_epoch > member.voting.round,
         };
         from == self.leader && has_withdrawn
     }
@@ -174,7 +176,7 @@ impl Learner {
         if dialled != self.source() {
             return Ok(());
         }
-        if self.master().is_some() {
+        if self.master.is_some() {
             self.dial_next(member, step);
             return Ok(());
         }
@@ -193,8 +195,9 @@ impl Learner {
         self.has_lost_peer &= peer != self.leader;
     }
 
-    /// An elected leader that fails on both ports has stopped. In a crash loop it would be back before this server
-    /// gives up, and win again. An Apache server that a reconfig has named only restarts its listeners.
+    /// An elected leader that fails on both ports has stopped. In a crash loop it would be back before this
+    /// server's dials time out, and win again. An Apache server that a reconfig has named only restarts its
+    /// listeners.
     pub(crate) fn peer_down(&mut self, peer: ServerId, now_ms: u64) -> Outcome {
         if peer != self.leader || self.is_appointed || self.master.is_some() {
             return Ok(());
@@ -225,7 +228,7 @@ impl Learner {
             self.unreachable(member, self.source(), step)?;
             // While clients wait, the pauses begin short and double: the successor that a reconfig names learns of it in a moment.
             if member.clients.is_suspended()
-                && self.master().is_none()
+                && self.master.is_none()
                 && let Stage::Dialling { retry_at_ms: Some(at_ms), .. } = &mut self.stage
             {
                 *at_ms = (*at_ms).min(step.now_ms + step.now_ms.saturating_sub(self.started_ms).max(1));
@@ -240,7 +243,8 @@ impl Learner {
         Err(EndReason::LinkDown)
     }
 
-    /// `FollowerProcessLEADERINFO`. The promise is on disk before it is given.
+    /// Handles LEADERINFO (TLA+: `FollowerProcessLEADERINFO`). acceptedEpoch is durable before ACKEPOCH is
+    /// sent.
     pub(super) fn leader_info(&mut self, member: &mut Replica, epoch: Epoch, step: &mut Step) -> Outcome {
         if epoch >= Epoch::LAST {
             // After promising this epoch, the server could never accept a later one.
@@ -270,25 +274,30 @@ impl Learner {
         }
         self.epoch = epoch;
         // An epoch that was already accepted is stored again, because the first write may still be in flight.
-        let counts = epoch > member.epochs.accepted();
-        self.stage = Stage::SavingAccepted { counts };
+        let is_new_promise = epoch > member.epochs.accepted();
+        self.stage = Stage::SavingAccepted { is_new_promise };
         if Mutation::AcceptedEpochNotSaved.is_on() {
             member.epochs.accept_unsaved(epoch);
-            self.accepted_saved(member, counts, step.effects);
+            self.accepted_saved(member, is_new_promise, step.effects);
             return Ok(());
         }
         member.epochs.save_accepted(epoch, step.effects);
         Ok(())
     }
 
-    pub(super) fn accepted_saved(&mut self, member: &Replica, counts: bool, effects: &mut Vec<Effect>) {
+    /// Sends ACKEPOCH. `is_new_promise` is false if this epoch was accepted before, and must not count again.
+    pub(super) fn accepted_saved(
+        &mut self,
+        member: &Replica,
+        is_new_promise: bool,
+        effects: &mut Vec<Effect>,
+    ) {
         self.stage = Stage::AwaitPlan;
         let condition = member.trust.condition();
         let has_voted = member.trust.promises_above.is_some_and(|floor| self.epoch > floor);
-        let last = match (member.trust.needs_snapshot, counts) {
+        let last = match (member.trust.needs_snapshot, is_new_promise) {
             _ if condition.has_forgotten() && !has_voted => FORGOTTEN,
-            // Below every log. An Apache leader would not count the promise with -1.
-            _ if condition.is_recovering() => Zxid(-3),
+            _ if condition.is_recovering() => BELOW_EVERY_LOG,
             (false, _) => member.history.appended(),
             // To request a snapshot with a promise that counts, the learner reports the start of the new epoch as its last zxid.
             // Overstating is safe: a leader that accepts it has every commit of this server. (Without the promise, two of three
@@ -301,14 +310,15 @@ impl Learner {
             self.send(packet, effects);
         }
         let current_epoch = match condition.is_recovering() {
-            false => counts.then_some(member.epochs.current()),
+            false => is_new_promise.then_some(member.epochs.current()),
             // The leader's history was checked before the vote.
-            true => (counts && has_voted).then_some(Epoch(0)),
+            true => (is_new_promise && has_voted).then_some(Epoch(0)),
         };
         self.send(Packet::AckEpoch { last, current_epoch }, effects);
     }
 
-    /// The flags that this learner announces. Only a leader that records moves uses `CLIENTS_WAIT` and `RECONFIG`.
+    /// The flags that this learner announces. Only a leader with `RECORDS_MOVES` uses `CLIENTS_WAIT` and
+    /// `RECONFIG`.
     fn own_capabilities(&self, member: &Replica) -> Capabilities {
         let clients_wait = member.clients.can_resume_in(self.epoch, self.received_ms);
         let optional = Capabilities::CLIENTS_WAIT.when(clients_wait)
@@ -319,7 +329,7 @@ impl Learner {
             | optional.when(self.capabilities.has(Capabilities::RECORDS_MOVES))
     }
 
-    /// `FollowerProcessSyncMessage`.
+    /// Handles DIFF, TRUNC or SNAP, and the PINGs before them (TLA+: `FollowerProcessSyncMessage`).
     pub(super) fn plan(&mut self, member: &mut Replica, packet: Packet, step: &mut Step) -> Outcome {
         match packet {
             // Every leader has all committed transactions, unless disks were lost. In that case this server may hold the last
@@ -421,11 +431,11 @@ impl Learner {
         }
     }
 
-    /// See [`Event::Foreign`](crate::Event::Foreign).
+    /// The driver has found that the leader's snapshot or DIFF at `zxid` contradicts this server's history.
     pub(crate) fn foreign(&self, member: &mut Replica, zxid: Zxid, step: &mut Step) -> Outcome {
         match self.stage {
             // The leader's data may be the incorrect copy. This member rejoins with its own data, as Apache's would.
-            Stage::Installing { .. } if member.repairs.pending().is_some() => {
+            Stage::Installing { .. } if member.repairs.pending.is_some() => {
                 member.repairs.end();
                 member.trust.needs_snapshot = false;
                 member.succession.pass_to(self.leader);

@@ -1,10 +1,11 @@
-//! Following and observing (Q46, Q50, Q53-Q56; ZooKeeper's `Learner`, `Follower`, `Observer`): dial, promise, catch
-//! up, then log what is proposed and apply what is committed.
+//! The role of a follower or observer (Q46, Q50, Q53-Q56; ZooKeeper's `Learner`, `Follower`, `Observer`). It
+//! dials the leader, accepts its epoch and is synchronised. Then it logs proposals and applies commits.
+//!
+//! Names such as `FollowerProcessCOMMIT` are actions in ZooKeeper's TLA+ specification.
 
 use crate::{
     deadlines::overdue,
-    effect::LinkId,
-    effect::{Effect, EndReason, EpochFile, Service, Step},
+    effect::{Effect, EndReason, EpochFile, LinkId, Service, Step},
     learner::catch_up::{CatchUp, log_proposal},
     masters::MasterChoice,
     member::{Outcome, Replica},
@@ -42,11 +43,11 @@ enum Stage {
     Dialling { tries: u32, retry_at_ms: Option<u64> },
     /// FOLLOWERINFO or OBSERVERINFO was sent.
     AwaitLeaderInfo,
-    /// acceptedEpoch is on its way to the disk; `counts` unless this epoch was accepted before (Q44).
-    SavingAccepted { counts: bool },
-    /// ACKEPOCH was sent.
+    /// acceptedEpoch is on its way to the disk; `is_new_promise` unless this epoch was accepted before (Q44).
+    SavingAccepted { is_new_promise: bool },
+    /// ACKEPOCH was sent. DIFF, TRUNC or SNAP comes next.
     AwaitPlan,
-    /// The log is being cut. The driver reads nothing from the link meanwhile.
+    /// The log is being truncated. The driver reads nothing from the link meanwhile.
     Truncating { zxid: Zxid },
     /// The snapshot is being read and stored.
     Installing { zxid: Zxid },
@@ -64,23 +65,23 @@ enum Stage {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Learner {
-    leader: ServerId,
+    pub(crate) leader: ServerId,
     /// The follower from which this observer learns.
-    master: Option<ServerId>,
-    /// Whether it is an observer on this link.
-    observes: bool,
+    pub(crate) master: Option<ServerId>,
+    /// Whether this server is an observer on this link.
+    pub(crate) observes: bool,
     /// A reconfig or a repair has named the leader, without an election.
     pub(crate) is_appointed: bool,
     /// The election link to an elected leader has closed.
     has_lost_peer: bool,
     /// When the first dial of the leader failed.
     refused_ms: Option<u64>,
-    link: Option<LinkId>,
+    pub(crate) link: Option<LinkId>,
     stage: Stage,
     /// The leader's epoch, once LEADERINFO has arrived.
-    epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// The flags that the leader or master has announced.
-    capabilities: Capabilities,
+    pub(crate) capabilities: Capabilities,
     /// The version of the configuration in NEWLEADER, until the epoch is known to be established.
     announced: Option<i64>,
     started_ms: u64,
@@ -91,12 +92,13 @@ pub(crate) struct Learner {
     relay: Option<Box<Relay>>,
     digests: DigestReports,
     /// `None` before the first heartbeat.
-    watch: Option<LeaderWatch>,
+    pub(crate) watch: Option<LeaderWatch>,
 }
 
 /// The state of digest reports on one link.
 #[derive(Clone, Debug, Default)]
 struct DigestReports {
+    /// The digest delta that was last reported to the leader.
     reported: Option<i64>,
     /// The last transaction that was committed before UPTODATE.
     synchronised: Zxid,
@@ -125,49 +127,25 @@ impl Learner {
         }
     }
 
-    pub(crate) const fn leader(&self) -> ServerId {
-        self.leader
-    }
-
-    pub(crate) const fn observes(&self) -> bool {
-        self.observes
-    }
-
-    pub(crate) const fn epoch(&self) -> Epoch {
-        self.epoch
-    }
-
     pub(crate) const fn leadership(&self) -> Leadership {
         Leadership { leader: self.leader, epoch: self.epoch }
-    }
-
-    pub(crate) const fn watch_mut(&mut self) -> Option<&mut LeaderWatch> {
-        self.watch.as_mut()
     }
 
     pub(crate) const fn is_active(&self) -> bool {
         matches!(self.stage, Stage::Active { .. })
     }
 
-    pub(crate) const fn link(&self) -> Option<LinkId> {
-        self.link
-    }
-
-    /// Whether clients keep their connections when this role ends for this reason. A learner does not learn why its leader is
-    /// gone: if only the link broke, they wait in vain until the same epoch is joined again.
+    /// Whether clients keep their connections when this role ends for this reason. A learner does not learn
+    /// why its leader is gone: if only the link broke, the clients are disconnected when it joins the same
+    /// epoch again.
     pub(crate) fn keeps_connections(&self, member: &Replica, because: EndReason) -> bool {
         let is_enabled =
             self.capabilities.has(Capabilities::RECORDS_MOVES) && member.config.extensions.keeps_connections;
         let has_successor =
-            because == EndReason::Reconfigured && member.succession.successor() != Some(self.leader);
+            because == EndReason::Reconfigured && member.succession.successor != Some(self.leader);
         is_enabled
             && (has_successor
                 || matches!(because, EndReason::LinkDown | EndReason::Silent | EndReason::Deposed))
-    }
-
-    /// The flags that the leader or master has announced.
-    pub(crate) const fn capabilities(&self) -> Capabilities {
-        self.capabilities
     }
 
     // Packets
@@ -227,6 +205,7 @@ impl Learner {
         }
     }
 
+    /// Handles a packet between DIFF, TRUNC or SNAP and UPTODATE.
     fn history(&mut self, member: &mut Replica, packet: Packet, effects: &mut Vec<Effect>) -> Outcome {
         if let Packet::Proposal { zxid, .. }
         | Packet::Inform { zxid, .. }
@@ -279,7 +258,7 @@ impl Learner {
         }
     }
 
-    /// `FollowerProcessNEWLEADER`: see `catch_up.rs` for the order.
+    /// Handles NEWLEADER (`FollowerProcessNEWLEADER`). `catch_up.rs` explains the order of the writes.
     fn new_leader(&mut self, member: &mut Replica, catch_up: CatchUp, effects: &mut Vec<Effect>) -> Outcome {
         let through = member.history.appended();
         self.stage = Stage::Flushing { catch_up, through };
@@ -317,9 +296,9 @@ impl Learner {
             return;
         }
         match (self.stage, file) {
-            (Stage::SavingAccepted { counts }, EpochFile::Accepted) => {
+            (Stage::SavingAccepted { is_new_promise }, EpochFile::Accepted) => {
                 self.received_ms = step.now_ms;
-                self.accepted_saved(member, counts, step.effects);
+                self.accepted_saved(member, is_new_promise, step.effects);
             }
             (Stage::SavingCurrent(catch_up), EpochFile::Current) => {
                 self.received_ms = step.now_ms;
@@ -334,9 +313,10 @@ impl Learner {
         self.send(Packet::Ack { zxid: Zxid::new(self.epoch, 0) }, effects);
     }
 
-    /// `FollowerProcessUPTODATE`: the history is committed; serve; then acknowledge what was proposed meanwhile.
+    /// Handles UPTODATE (`FollowerProcessUPTODATE`): commits the history, starts to serve, and acknowledges
+    /// the proposals that arrived meanwhile.
     fn up_to_date(&mut self, member: &mut Replica, catch_up: CatchUp, effects: &mut Vec<Effect>) -> Outcome {
-        let committed = catch_up.committed();
+        let committed = catch_up.committed;
         let outstanding = member.history.tail().after(committed);
         if committed < member.history.committed()
             || outstanding.is_some_and(|first| first.epoch() != self.epoch)
@@ -358,7 +338,7 @@ impl Learner {
         self.report_disk(member, effects);
         member.voting.note_established(self.epoch);
         member.fitness.note_following(self.received_ms, member.deadlines.sync);
-        member.clients.note_followed(self.leader, self.epoch);
+        member.clients.followed = Some((self.leader, self.epoch));
         member.masters.iter_mut().for_each(MasterChoice::note_served);
         let service = if self.observes { Service::Observing } else { Service::Following };
         // If the link broke but the epoch continues, the leader may have ordered, or may still order, the requests sent over the
@@ -401,6 +381,7 @@ impl Learner {
 
     // Broadcast
 
+    /// Handles a packet after UPTODATE.
     fn live(&mut self, member: &mut Replica, packet: Packet, step: &mut Step) -> Outcome {
         let observer = self.observes;
         match packet {
@@ -409,29 +390,28 @@ impl Learner {
             | Packet::InformAndActivate { zxid, .. }
                 if zxid.epoch() != self.epoch =>
             {
-                Err(EndReason::OutOfPhase)
+                return Err(EndReason::OutOfPhase);
             }
             Packet::Proposal { zxid, record } if !observer => {
                 log_proposal(member, zxid, record, step.effects)?;
                 if Mutation::AckBeforeFlush.is_on() {
                     self.acknowledge(member, zxid, step.effects);
                 }
-                Ok(())
             }
             Packet::Commit { zxid } if !observer => {
-                self.commit(member, Run::single(zxid), self.leader, step.effects)
+                self.commit(member, Run::single(zxid), self.leader, step.effects)?;
             }
             Packet::CommitAndActivate { zxid, designated } if !observer => {
-                self.commit(member, Run::single(zxid), designated, step.effects)
+                self.commit(member, Run::single(zxid), designated, step.effects)?;
             }
             Packet::Inform { zxid, record } if observer => {
-                self.inform(member, (zxid, record), self.leader, step.effects)
+                self.inform(member, (zxid, record), self.leader, step.effects)?;
             }
             Packet::InformAndActivate { zxid, designated, record } if observer => {
-                self.inform(member, (zxid, record), designated, step.effects)
+                self.inform(member, (zxid, record), designated, step.effects)?;
             }
             // A current Apache leader does not send these packets to observers; older versions may.
-            Packet::Proposal { .. } | Packet::Commit { .. } | Packet::CommitAndActivate { .. } => Ok(()),
+            Packet::Proposal { .. } | Packet::Commit { .. } | Packet::CommitAndActivate { .. } => {}
             Packet::Ping { zxid, touched } if zxid >= PeerExtension::FIRST_ZXID => {
                 let extension = PeerExtension::decode(zxid, touched.as_ref());
                 if extension == Some(PeerExtension::RepairOrder)
@@ -445,33 +425,25 @@ impl Learner {
                     watch.note_heartbeat(heartbeat);
                     let is_slow = !observer && watch.probes.note_heartbeat(member, heartbeat, step);
                     if is_slow {
-                        member.voting.note_slow_leader(step.now_ms);
+                        member.voting.slow_leader_ms = Some(step.now_ms);
                     }
                     self.send(
                         PeerExtension::Echo { sent_ms: heartbeat.sent_ms, is_slow }.packet(),
                         step.effects,
                     );
                 }
-                Ok(())
             }
             Packet::Ping { zxid, .. } => {
-                step.effects.push(Effect::AnswerPing { link: self.expect_link(), zxid });
-                Ok(())
+                step.effects.push(Effect::AnswerPing { link: self.expect_link(), zxid })
             }
-            Packet::Sync => {
-                self.synced(member, step.effects);
-                Ok(())
-            }
+            Packet::Sync => self.synced(member, step.effects),
             Packet::RevalidateAnswer { session: LEASE_SESSION, .. } => {
-                self.lease_granted(member, step.effects);
-                Ok(())
+                self.lease_granted(member, step.effects)
             }
-            Packet::RevalidateAnswer { session, valid } => {
-                self.revalidated(session, valid, step.effects);
-                Ok(())
-            }
-            _ => Err(EndReason::OutOfPhase),
+            Packet::RevalidateAnswer { session, valid } => self.revalidated(session, valid, step.effects),
+            _ => return Err(EndReason::OutOfPhase),
         }
+        Ok(())
     }
 
     /// Whether this server is a serving follower, and `link` leads to its leader.
@@ -504,7 +476,8 @@ impl Learner {
         self.commit(member, run, self.leader, step.effects)
     }
 
-    /// An observer has the record already if it was a follower when that was proposed.
+    /// Logs and commits an INFORM. An observer has the record already if it was a follower when that was
+    /// proposed.
     fn inform(
         &mut self,
         member: &mut Replica,
@@ -554,7 +527,7 @@ impl Learner {
         if designated != self.leader {
             return Err(member.succession.pass_to(designated));
         }
-        let (me, is_direct) = (member.config.server, self.master().is_none());
+        let (me, is_direct) = (member.config.server, self.master.is_none());
         // As the leader does at the same point of the link: see `Leading::change_roles`.
         if let Stage::Active { acked } = &mut self.stage
             && self.capabilities.has(Capabilities::RECORDS_MOVES)
@@ -569,8 +542,8 @@ impl Learner {
         self.check_role(member)
     }
 
-    /// The epoch is established, and with it the configuration in NEWLEADER. But an Apache leader also announces a reconfig that it has
-    /// only proposed.
+    /// Activates the configuration from NEWLEADER once the epoch is established. The exception is a reconfig
+    /// that is only proposed, which an Apache leader announces too.
     fn activate_announced(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) -> Outcome {
         let (
             Some(version),
@@ -582,7 +555,7 @@ impl Learner {
             return Ok(());
         };
         let zxid = Zxid(version);
-        let is_outstanding = zxid.epoch() == self.epoch && zxid.counter() != 0 && zxid > catch_up.committed();
+        let is_outstanding = zxid.epoch() == self.epoch && zxid.counter() != 0 && zxid > catch_up.committed;
         if !is_outstanding
             && member.members.pending().is_some_and(|pending| pending.version == version)
             && let Some(before) = member.members.activate(effects)
@@ -606,7 +579,8 @@ impl Learner {
 
     // Digests (`trust/repair.rs`)
 
-    /// See [`IntegrityEvent::Compared`](crate::IntegrityEvent::Compared).
+    /// Handles the comparison of the tree's digest with that of transaction `zxid`. `difference` has the last
+    /// transaction at which they matched, and the tree's digest minus the leader's.
     pub(crate) fn compared(
         &mut self,
         member: &mut Replica,
@@ -626,7 +600,7 @@ impl Learner {
                 member.trust.set(Condition::Dissenting, zxid);
             } else if self.capabilities.has(Capabilities::COMPARES_DIGESTS) {
                 member.trust.set(Condition::Suspect, zxid);
-                member.trust.health.delta = delta;
+                member.trust.health.digest_delta = delta;
             }
         }
         match difference {
@@ -653,7 +627,8 @@ impl Learner {
         if !member.begin_repair(repair, now_ms) {
             return Ok(());
         }
-        // Without an election, which would find no established leader if the quorum needs this member.
+        // Reconnect without an election, which would find no established leader if the quorum needs this
+        // member.
         member.succession.pass_to(self.leader);
         Err(EndReason::NeedsSnapshot)
     }
@@ -707,7 +682,7 @@ impl Learner {
                 return Ok(());
             }
             // A master answers at once.
-            Stage::AwaitLeaderInfo if self.master().is_some() => (self.received_ms, member.deadlines.sync),
+            Stage::AwaitLeaderInfo if self.master.is_some() => (self.received_ms, member.deadlines.sync),
             Stage::AwaitLeaderInfo
             | Stage::AwaitPlan
             | Stage::CatchingUp(_)
@@ -719,7 +694,7 @@ impl Learner {
         if overdue(step.now_ms, since_ms, limit_ms) { Err(EndReason::Silent) } else { Ok(()) }
     }
 
-    /// See [`Node::quiet_until_ms`](crate::Node::quiet_until_ms).
+    /// The time before which a tick has nothing to send or to check.
     pub(crate) fn quiet_until_ms(&self, member: &Replica) -> u64 {
         if !matches!(self.stage, Stage::Active { .. }) || self.observer_links().is_some() {
             return 0;

@@ -1,10 +1,10 @@
-//! A follower as an observer master (Q77; ZooKeeper's `ObserverMaster`): it sends its observers what is committed, and the leader's
-//! answers to what it has relayed for them. Nothing here ever waits for an observer.
+//! A follower as an observer master (Q77; ZooKeeper's `ObserverMaster`). It synchronises its observers, and
+//! sends them committed transactions and the leader's replies to their requests. It never waits for an
+//! observer.
 
 use crate::{
     deadlines::overdue,
-    effect::LinkId,
-    effect::{Effect, EndReason, Step},
+    effect::{Effect, EndReason, LinkId, Step},
     member::{Outcome, Replica},
     sync::learner_links::LearnerLinks,
     sync::progress::{Progress, Stage},
@@ -24,7 +24,8 @@ pub(super) struct Observers {
     /// The flags that this server announces to its observers.
     own: Capabilities,
     pub(super) links: LearnerLinks,
-    /// Lease requests that were sent to the leader for observers, and how many of them it has answered. One is under way at a time.
+    /// How many *lease rounds* were sent and answered. A round is one lease request to the leader on behalf
+    /// of all observers. At most one is in flight.
     lease_rounds: (u64, u64),
     checked_ms: u64,
 }
@@ -50,7 +51,7 @@ impl Observers {
 
     fn take_packet(&mut self, member: &Replica, link: LinkId, packet: Packet, step: &mut Step) -> Outcome {
         let Some(progress) = self.links.get_mut(link) else { return Ok(()) };
-        progress.note_received(step.now_ms);
+        progress.received_ms = step.now_ms;
         match (progress.stage, packet) {
             (Stage::Greeting, Packet::LearnerInfo(info)) => {
                 return self.greet(member, link, info, step.effects);
@@ -161,7 +162,7 @@ impl Observers {
         is_due
     }
 
-    /// The leader has answered the round: it has the touches that observers had reported when that began.
+    /// The leader has answered the round, so it has all touches that the observers reported before the round.
     pub(super) fn grant_leases(&mut self, effects: &mut Vec<Effect>) {
         self.lease_rounds.1 += 1;
         for (&link, progress) in self.links.iter_mut() {
@@ -171,19 +172,20 @@ impl Observers {
 
     // Time
 
-    /// Goes on with the observers that were ahead. Each half tick: closes the silent ones, and asks the others for their touches.
+    /// Retries the observers that were ahead. Every half tick, also closes the silent links and sends a PING
+    /// on the others, to collect session touches.
     pub(super) fn tick(&mut self, member: &Replica, step: &mut Step) {
-        let pings = overdue(step.now_ms, self.checked_ms, member.deadlines.half_tick);
-        if pings {
+        let is_ping_due = overdue(step.now_ms, self.checked_ms, member.deadlines.half_tick);
+        if is_ping_due {
             self.checked_ms = step.now_ms;
         }
         for link in self.links.iter().map(|(link, _)| *link).collect::<Vec<_>>() {
             let progress = &self.links[link];
-            let late = progress.overdue(step.now_ms, &member.deadlines).filter(|_| pings);
+            let late = progress.overdue(step.now_ms, &member.deadlines).filter(|_| is_ping_due);
             let outcome = match (late, progress.stage) {
                 (Some(because), _) => Err(because),
                 (None, Stage::AwaitElection { last }) => self.synchronise(member, link, last, step),
-                (None, Stage::Active) if pings => {
+                (None, Stage::Active) if is_ping_due => {
                     let packet = Packet::Ping { zxid: member.history.committed(), touched: None };
                     step.effects.push(Effect::Send { link, packet });
                     Ok(())

@@ -13,8 +13,10 @@ use zkfast_wire::{
 /// A shorter round trip is not worth a leader change.
 const SLOW_MS_MIN: u64 = 20;
 
-/// Another voter must be this many times faster in every probe, for this many `leaderTimeout`s.
+/// A voter counts as faster if the round trip to the leader is this many times as long as that to the voter.
 const SLOW_FACTOR: u64 = 4;
+
+/// The voter must be faster in every probe for this many `leaderTimeout`s.
 const SLOW_TIMEOUTS: u64 = 2;
 
 #[derive(Clone, Debug, Default)]
@@ -27,7 +29,8 @@ pub(crate) struct PeerProbes {
 impl PeerProbes {
     /// Sends the probes that are due. Returns whether the leader is slow.
     pub(super) fn note_heartbeat(&mut self, member: &Replica, heartbeat: Heartbeat, step: &mut Step) -> bool {
-        // Without a timeout, some learner is Apache's.
+        // A timeout of 0 means that fast failover is off, for example because some learner is an Apache
+        // server.
         if heartbeat.round_trip_ms < SLOW_MS_MIN || heartbeat.timeout_ms == 0 {
             return false;
         }
@@ -42,6 +45,7 @@ impl PeerProbes {
             .decides(|voter| voter == member.config.server || self.faster.get(&voter).is_some_and(is_long))
     }
 
+    /// Records a voter's reply to the probe that was sent at `sent_ms`.
     pub(crate) fn note_echo(&mut self, from: ServerId, sent_ms: u64, now_ms: u64) {
         if overdue(now_ms, sent_ms, self.leader_round_trip_ms / SLOW_FACTOR) {
             self.faster.remove(&from);

@@ -5,8 +5,7 @@
 
 use super::{Learner, observers::Observers};
 use crate::{
-    effect::LinkId,
-    effect::{Effect, EndReason, Step},
+    effect::{Effect, EndReason, LinkId, Step},
     member::{Outcome, Replica},
     sync::learner_links::LearnerLinks,
     tail::Run,
@@ -25,7 +24,7 @@ use zkfast_wire::{
 /// leader closes this server's link.
 const SYNCS_MAX: usize = 32_768;
 
-/// The same for revalidations, of which there is one for each client that comes back.
+/// The limit on pending revalidations. Each client that reconnects needs one.
 const REVALIDATIONS_MAX: usize = 1 << 20;
 
 /// The recipient of a reply from the leader.
@@ -58,8 +57,9 @@ impl Learner {
         self.master.is_some() && !self.capabilities.has(Capabilities::ZKFAST)
     }
 
-    /// The master has answered, but its link does not name the leader. This observer's election may have
-    /// ended on a candidate that lost after all. It would then take any reconfig for a change of the leader.
+    /// Asks the master which server leads, because LEADERINFO does not name it. This observer's election may
+    /// have ended with a candidate that lost after all. The observer would then mistake any reconfig for a
+    /// change of the leader.
     pub(super) fn identify_leader(&mut self, member: &mut Replica, effects: &mut Vec<Effect>) {
         let Some(master) = self.master else { return };
         if self.is_master_apache() || self.capabilities.has(Capabilities::OBSERVER_MASTER) {
@@ -67,7 +67,7 @@ impl Learner {
         } else {
             // The server that was dialled as a master leads.
             (self.leader, self.master) = (master, None);
-            member.voting.appoint(master);
+            member.voting.vote.leader = master;
         }
     }
 
@@ -78,11 +78,12 @@ impl Learner {
             && notification.peer_epoch == self.epoch
         {
             self.leader = notification.leader;
-            member.voting.appoint(self.leader);
+            member.voting.vote.leader = self.leader;
         }
     }
 
-    /// The other side lacks what this server knows to be committed. A master may merely be behind.
+    /// The end reason when the remote server lacks transactions that this one knows to be committed. A leader
+    /// is refused, but a master may merely be behind.
     pub(super) fn refuse(
         &self,
         member: &mut Replica,
@@ -90,14 +91,15 @@ impl Learner {
         theirs: Zxid,
         step: &mut Step,
     ) -> EndReason {
-        match self.master() {
+        match self.master {
             Some(_) => EndReason::MasterBehind,
             None => member.refuse((self.leader, epoch), theirs, step),
         }
     }
 
-    /// Apache's master sends no INFORM for what was proposed while it caught up itself. After a gap the observer connects again, and
-    /// is sent the master's history, which shows whether the leader has left out those zxids (Q50).
+    /// Detects a gap before the INFORM of `zxid`. Apache's master sends no INFORM for transactions proposed
+    /// while it caught up itself. After a gap the observer connects again, and is sent the master's history,
+    /// which shows whether the leader has left out those zxids (Q50).
     pub(super) fn check_informed(&self, member: &Replica, zxid: Zxid) -> Outcome {
         let last = member.history.appended();
         let next = match last.epoch() == zxid.epoch() && last.counter() != 0 {
@@ -125,7 +127,7 @@ impl Learner {
 
     // Answers
 
-    /// Notes for whom a request is sent.
+    /// Records the recipient of the reply if the request is a sync. Other requests have no reply packet.
     pub(super) fn note_request(&mut self, request: &ForwardedRequest, recipient: Recipient) {
         if let Some(relay) = self.relay.as_mut().filter(|_| request.op == ForwardedRequest::SYNC) {
             relay.syncs.push_back(recipient);
@@ -251,7 +253,7 @@ impl Learner {
             _ => None,
         };
         match waiting {
-            Some((waiting, most)) if waiting.len() >= most => {
+            Some((waiting, limit)) if waiting.len() >= limit => {
                 return observers.links.close(link, EndReason::TooMany, effects);
             }
             Some((waiting, _)) => waiting.push_back(Recipient::Observer(link)),
@@ -266,7 +268,8 @@ impl Learner {
         }
     }
 
-    /// Passes a commit on. A master that it demotes or removes stops serving.
+    /// Sends a commit to the observers. If it is a reconfig that demotes or removes this master, their links
+    /// close.
     #[inline]
     pub(super) fn inform_observers(
         &mut self,

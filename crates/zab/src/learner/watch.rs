@@ -1,4 +1,7 @@
-//! A learner's watch over its leader: whether it misses the leader, and whether a quorum does ([`crate::extensions::silence`]).
+//! Detects a silent leader on a learner, for `leaderTimeout` ([`crate::extensions::silence`]).
+//!
+//! A learner *misses* its leader while either direction of their link is silent. A follower reports that to
+//! the other voters, and *deposes* the leader once a quorum misses it.
 
 use super::probes::PeerProbes;
 use crate::{
@@ -22,24 +25,27 @@ use zkfast_wire::{
 /// 3. TCP has doubled its retransmission timer each time, so the healthy leader stays silent for up to 2 s more, and is deposed.
 const BACKOFF_FACTOR: u64 = 3;
 
-/// A learner sends reports to the leader too from this long after the timeout. Until then that link stays free for a deposition.
+/// This long after the timeout, a learner also sends its reports to the leader. Until then the election link
+/// stays free for a deposition.
 const LEADER_REPORT_DELAY_MS: u64 = 500;
 
 /// An unbroken run of notifications by which a voter shows that it misses this leader, or does not follow it.
 #[derive(Clone, Copy, Debug)]
 struct Absence {
-    /// The length of this server's own silence at the first one, and at the last.
+    /// The length of this server's own silence at the first notification, and at the last.
     first_silent_ms: u64,
     last_silent_ms: u64,
+    /// When the last notification arrived.
     at_ms: u64,
 }
 
-/// It exists from the first heartbeat on.
+/// Measures the leader's silence, from its first heartbeat on.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderWatch {
     leadership: Leadership,
     /// The role in which the learner got its first heartbeat.
     pub(super) observes: bool,
+    /// The leader's latest heartbeat.
     last: Heartbeat,
     clock: RunningClock,
     /// Part of a packet has arrived since the last tick.
@@ -81,7 +87,7 @@ impl LeaderWatch {
         self.is_receiving = true;
     }
 
-    /// This server does not read the link, so the silence is its own.
+    /// This server has paused its reads, so the silence is not the leader's fault.
     pub(crate) const fn note_reads_paused(&mut self) {
         self.silent_ms = 0;
     }
@@ -91,7 +97,8 @@ impl LeaderWatch {
         let is_heard = std::mem::take(&mut self.is_receiving) || self.clock.is_recent(received_ms);
         self.silent_ms += self.clock.tick(step.now_ms);
         if is_heard || self.last.timeout_ms == 0 {
-            // The leader's figure is only an upper bound, because it includes the time in which this server was stalled.
+            // The leader's `unheard_ms` is only an upper bound, because it includes the time in which this
+            // server was stalled.
             let unheard_ms = if Mutation::UnheardIgnored.is_on() { 0 } else { self.last.unheard_ms };
             self.silent_ms = self.silent_ms.min(unheard_ms);
         }
@@ -100,7 +107,7 @@ impl LeaderWatch {
             absence.first_silent_ms = absence.first_silent_ms.min(silent_ms);
             absence.last_silent_ms = absence.last_silent_ms.min(silent_ms);
         }
-        // Reports begin so early that they count at the timeout, if only the leader has failed.
+        // Reports begin early enough to count at the timeout, if only the leader has failed.
         if timeout_ms == 0 || silent_ms < timeout_ms / (BACKOFF_FACTOR + 1) {
             self.can_others_serve = member.can_others_serve(self.leadership.leader);
             return Ok(());
@@ -156,7 +163,8 @@ impl LeaderWatch {
         self.judge(member, now_ms)
     }
 
-    /// A report is repeated for as long as it holds, and counts for half a timeout.
+    /// The voter's current absence. A voter repeats its report while it applies, and each counts for half a
+    /// timeout.
     fn absence(&self, voter: ServerId, now_ms: u64) -> Option<&Absence> {
         self.absent.get(&voter).filter(|run| !overdue(now_ms, run.at_ms, self.last.timeout_ms / 2))
     }
@@ -173,7 +181,7 @@ impl LeaderWatch {
         if !member.members.decides(is_absent) && !Mutation::LeaderMissedAlone.is_on() {
             return Ok(());
         }
-        member.voting.note_deposed(self.leadership);
+        member.voting.deposed = Some(self.leadership);
         Err(EndReason::Deposed)
     }
 }

@@ -1,4 +1,7 @@
-//! The state of a member's service to clients that outlives a role: the lease, and connections that wait for the next epoch.
+//! The part of a member's service to clients that outlives a role: its lease, and a suspension.
+//!
+//! During a *suspension* the server has no leader. Its clients keep their connections, and their requests
+//! wait for the next epoch ([`Effect::Suspend`]).
 
 use crate::{
     deadlines::overdue,
@@ -6,15 +9,18 @@ use crate::{
 };
 use zkfast_wire::{Epoch, ServerId};
 
-/// Half of the default `maxSessionTimeout`. After it hardly any client still waits, so a long DIFF gains nothing.
-const LEASE_MS_MAX: u64 = 20_000;
+/// After a suspension of this length, a learner no longer requests a long DIFF to keep its connections. It is
+/// half of the default `maxSessionTimeout`, by which time nearly all clients have left.
+const RESUMABLE_MS_MAX: u64 = 20_000;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClientService {
-    /// While clients wait: the epoch in which they were last served, and when that ended.
+    /// During a suspension: the epoch in which clients were last served, and when the suspension began.
     suspended: Option<(Epoch, u64)>,
-    followed: Option<(ServerId, Epoch)>,
-    lease_ms: Option<u64>,
+    /// The leader under which this process last served as a learner, and its epoch.
+    pub(crate) followed: Option<(ServerId, Epoch)>,
+    /// The latest time at which a leader with a quorum is known to have had this server's session touches.
+    lease_start_ms: Option<u64>,
 }
 
 impl ClientService {
@@ -25,7 +31,7 @@ impl ClientService {
     /// Whether waiting clients would keep their connections if this server joined `epoch` now.
     pub(crate) fn can_resume_in(&self, epoch: Epoch, now_ms: u64) -> bool {
         self.suspended
-            .is_some_and(|(last, since_ms)| last != epoch && !overdue(now_ms, since_ms, LEASE_MS_MAX))
+            .is_some_and(|(last, since_ms)| last != epoch && !overdue(now_ms, since_ms, RESUMABLE_MS_MAX))
     }
 
     /// Ends the service of `epoch`. Clients wait for the next epoch if `suspends`, and are disconnected otherwise.
@@ -39,21 +45,13 @@ impl ClientService {
         self.suspended.take().map(|(epoch, _)| epoch)
     }
 
-    /// The leader under which this process last served as a learner, and its epoch.
-    pub(crate) const fn followed(&self) -> Option<(ServerId, Epoch)> {
-        self.followed
+    /// `None` before the first lease.
+    pub(crate) const fn lease_start_ms(&self) -> Option<u64> {
+        self.lease_start_ms
     }
 
-    pub(crate) const fn note_followed(&mut self, leader: ServerId, epoch: Epoch) {
-        self.followed = Some((leader, epoch));
-    }
-
-    /// See [`Node::lease_ms`](crate::Node::lease_ms).
-    pub(crate) const fn lease_ms(&self) -> Option<u64> {
-        self.lease_ms
-    }
-
-    pub(crate) fn renew_lease(&mut self, from_ms: u64) {
-        self.lease_ms = self.lease_ms.max(Some(from_ms));
+    /// Moves the start of the lease forward to `start_ms`. It never moves back.
+    pub(crate) fn renew_lease(&mut self, start_ms: u64) {
+        self.lease_start_ms = self.lease_start_ms.max(Some(start_ms));
     }
 }

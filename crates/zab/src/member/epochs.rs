@@ -9,7 +9,8 @@ use zkfast_wire::Epoch;
 pub(crate) struct Epochs {
     accepted: Epoch,
     current: Epoch,
-    /// The acceptedEpoch of a voter for which this server has stepped down. Its next epoch as a leader is above it.
+    /// The acceptedEpoch of a voter that could not follow this server, which therefore stepped down. This
+    /// server's next epoch as a leader must be higher.
     pub(crate) promised_by_others: Epoch,
 }
 

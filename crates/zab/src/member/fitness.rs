@@ -4,9 +4,9 @@
 //! 2. It wins, no follower reaches it, and it wins again, although 1 and 2 are a healthy quorum.
 //!
 //! The election's own links cannot show that fault. So a member is *unfit* after its leadership or candidacy
-//! has ended, and while its log disk is full or it is short of memory. An unfit member lets the others stand,
-//! and stands again if they reach no result. Safety depends on none of this: discovery counts only followers
-//! that are not ahead.
+//! has ended, and while its log disk is full or it is short of memory. An unfit member is no candidate,
+//! unless the other voters fail to elect a leader. To *stand* is to be a candidate. Safety depends on none of
+//! this: discovery counts only followers that are not ahead.
 
 use crate::effect::EndReason;
 use zkfast_wire::extension::DiskState;
@@ -14,11 +14,12 @@ use zkfast_wire::extension::DiskState;
 /// How long in total an unfit member waits while the voters are looking and agree on no candidate.
 const STALLED_MS_MAX: u64 = 2000;
 
-/// The same if their reports show that only an unfit member can win. It is not 0, so that the member which
-/// failed last is the last to stand again: the others have used up some of their time.
+/// The wait if the voters' reports show that only an unfit member can win. It is not 0, so that the member
+/// which failed last is the last to stand again: the others have used up some of their time.
 const DEADLOCKED_MS_MAX: u64 = 200;
 
-/// A leader that can commit nothing loses its role within two syncLimits.
+/// The length of a probation, in syncLimits. It exceeds the two within which a leader that can commit nothing
+/// loses its role.
 const PROBATION_SYNC_LIMITS: u64 = 3;
 
 /// An election's chance of a result without this member as a candidate.
@@ -28,23 +29,24 @@ pub(crate) enum Outlook {
     Open,
     /// A quorum is looking, and agrees on no candidate.
     Stalled,
-    /// Moreover, no candidate has the history that a quorum demands.
+    /// As `Stalled`, and no candidate has the history that a quorum demands.
     Deadlocked,
-    /// Moreover, no other voter is unfit. So only this member can lead.
+    /// As `Deadlocked`, and no other voter is unfit. So only this member can lead.
     Indispensable,
 }
 
 /// The result of a member's last leadership or candidacy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum LastAttempt {
-    /// There was none, it ended for a routine reason, or it is forgotten.
+    /// There was no attempt, it ended for a routine reason, or its failure no longer counts.
     #[default]
     Clean,
-    /// A planned handover, which is forgotten when the member serves under another leader.
+    /// A planned handover. It counts until the member serves under another leader.
     HandedOver { is_repeated: bool },
-    /// `is_repeated`: the attempt before it was not forgotten yet.
+    /// The attempt failed. `is_repeated`: the attempt before it still counted at that time.
     Failed { is_repeated: bool },
-    /// After a failure the member serves under another leader. If that lasts until then, it is forgotten.
+    /// After a failure, the member serves under another leader. If that lasts until `until_ms`, the failure
+    /// no longer counts.
     OnProbation { until_ms: u64 },
 }
 
@@ -54,10 +56,10 @@ enum Deferral {
     Waits {
         /// The time for which elections have stalled since its last role.
         stalled_ms: u64,
-        /// The time for which it has deferred in the present election.
+        /// The time for which the member has waited in the present election.
         looking_ms: u64,
     },
-    /// The others have reached no result.
+    /// The other voters have elected no leader, so the member is a candidate again.
     StandsAgain,
 }
 
@@ -72,9 +74,9 @@ pub(crate) struct Fitness {
     last: LastAttempt,
     deferral: Deferral,
     disk: DiskState,
-    /// In this shortage of disk space, the member has already handed over to voters that report nothing.
+    /// Since its disk filled up, the member has already handed over once to voters that send no disk reports.
     has_assumed_space: bool,
-    /// Its last leader had a quorum with more memory than it has.
+    /// The member's last leader had a quorum with more memory than this member.
     pub(crate) is_short_of_memory: bool,
 }
 
@@ -84,7 +86,7 @@ impl Fitness {
             && self.deferral != Deferral::StandsAgain
     }
 
-    /// Whether it is unfit because of a planned handover.
+    /// Whether the member is unfit because of a planned handover.
     pub(crate) fn has_handed_over(&self) -> bool {
         matches!(self.last, LastAttempt::HandedOver { .. }) && self.deferral != Deferral::StandsAgain
     }
@@ -104,7 +106,7 @@ impl Fitness {
     }
 
     /// This member begins to serve under another leader. After a failure it must do so for
-    /// [`PROBATION_SYNC_LIMITS`]. Otherwise two sick members would take turns, and each would be fit after
+    /// [`PROBATION_SYNC_LIMITS`]. Otherwise two faulty members would take turns, and each would be fit after
     /// the other's short epoch.
     pub(crate) fn note_following(&mut self, now_ms: u64, sync_ms: u64) {
         self.last = match self.last {
@@ -113,7 +115,7 @@ impl Fitness {
                 LastAttempt::OnProbation { until_ms: now_ms + PROBATION_SYNC_LIMITS * sync_ms }
             }
         };
-        // With a head start it stands again before the member that fails next.
+        // Credit some waiting time, so that this member stands again before the next member that fails.
         let has_head_start = self.disk == DiskState::Working && self.last != LastAttempt::Clean;
         let stalled_ms = if has_head_start { DEADLOCKED_MS_MAX } else { 0 };
         self.deferral = Deferral::Waits { stalled_ms, looking_ms: 0 };
@@ -166,8 +168,8 @@ impl Fitness {
         self.has_assumed_space &= disk != DiskState::Working;
     }
 
-    /// Whether voters that report nothing count as having space: once in each shortage. If they always did,
-    /// the leadership could go round for as long as all disks are full.
+    /// Whether voters that send no disk reports count as having space. That is true once each time the disk
+    /// fills up. If it always were, the leadership would rotate for as long as all disks are full.
     pub(crate) const fn assume_space(&mut self) -> bool {
         !std::mem::replace(&mut self.has_assumed_space, true)
     }
@@ -205,7 +207,7 @@ mod tests {
         }
     }
 
-    /// Danger: a sick member has more reports than a healthy one, and always stands again before it.
+    /// Danger: a faulty member has more reports than a healthy one, and always stands again before it.
     #[test]
     fn repeated_failure_waits_for_the_full_time() {
         let mut fitness = Fitness::default();

@@ -8,16 +8,20 @@ use bytes::Bytes;
 use zkfast_mutation::Mutation;
 use zkfast_wire::Zxid;
 
+/// Positions in the log. Each field is described at the method that returns it.
 #[derive(Clone, Debug)]
 pub(crate) struct LogPositions {
     tail: Tail,
     committed: Zxid,
     proven: Zxid,
-    /// `proven` at the start, before it was [limited](Self::limit_proven), as far as the log still has it.
+    /// The value of `proven` at startup, before [`Self::limit_proven`] lowered it. A truncation lowers it
+    /// too.
     recorded: Zxid,
     replayed: Zxid,
-    cheap_from: Zxid,
-    near_from: Zxid,
+    /// The records after this zxid are cheaper to send than a snapshot.
+    pub(crate) cheap_from: Zxid,
+    /// The records after this zxid are so few bytes that live traffic may wait for them on a link.
+    pub(crate) near_from: Zxid,
     /// The last reconfig that was appended.
     last_reconfig: Option<(Zxid, Bytes)>,
 }
@@ -64,7 +68,7 @@ impl LogPositions {
         self.proven
     }
 
-    /// As [`Self::proven`], with the commits that this member would give up.
+    /// As [`Self::proven`], but without the limit of [`Self::limit_proven`].
     pub(crate) fn known_committed(&self) -> Zxid {
         self.proven.max(self.recorded)
     }
@@ -72,24 +76,6 @@ impl LogPositions {
     /// The last transaction handed to the driver to apply.
     pub(crate) const fn replayed(&self) -> Zxid {
         self.replayed
-    }
-
-    /// The records after this zxid are cheaper to send than a snapshot.
-    pub(crate) const fn cheap_from(&self) -> Zxid {
-        self.cheap_from
-    }
-
-    /// The records after this zxid are so short that live traffic may wait behind them.
-    pub(crate) const fn near_from(&self) -> Zxid {
-        self.near_from
-    }
-
-    pub(crate) const fn set_near_from(&mut self, zxid: Zxid) {
-        self.near_from = zxid;
-    }
-
-    pub(crate) const fn set_cheap_from(&mut self, zxid: Zxid) {
-        self.cheap_from = zxid;
     }
 
     /// The record of `zxid`, if that transaction is the last reconfig.
@@ -163,6 +149,8 @@ impl LogPositions {
         self.recorded = self.recorded.min(zxid);
     }
 
+    /// With `forceSync=no`, a leader may lack commits after `zxid` although no disk was lost. So this member
+    /// stops protecting them.
     pub(crate) fn limit_proven(&mut self, zxid: Zxid) {
         self.proven = self.proven.min(zxid).max(self.committed);
     }
@@ -174,7 +162,7 @@ impl LogPositions {
 
     /// A snapshot at `zxid` has replaced the log.
     pub(super) fn replace(&mut self, zxid: Zxid) {
-        self.tail.replace(zxid);
+        self.tail = Tail::recovered(zxid);
         self.replayed = zxid;
         self.committed = self.committed.min(zxid);
         self.proven = self.proven.min(zxid);

@@ -45,6 +45,7 @@ use voting::Voting;
 /// The result of one step of a role. An error ends the role.
 pub(crate) type Outcome = Result<(), EndReason>;
 
+/// One member's state, apart from its current role. Other modules call it `member`.
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {
     pub(crate) config: Config,
@@ -53,7 +54,7 @@ pub(crate) struct Replica {
     pub(crate) history: LogPositions,
     pub(crate) epochs: Epochs,
     pub(crate) trust: DataTrust,
-    /// In the current or the last election.
+    /// This member's part in the current or the last election.
     pub(crate) ballot: Ballot,
     pub(crate) repairs: Repairs,
     pub(crate) voting: Voting,
@@ -83,7 +84,7 @@ impl Replica {
             ballot: Ballot::Abstains,
             history: LogPositions::new(recovered.tail, proven),
             repairs: Repairs::default(),
-            voting: Voting::new(),
+            voting: Voting::default(),
             fitness: Fitness::default(),
             succession: Succession::default(),
             clients: ClientService::default(),
@@ -109,7 +110,7 @@ impl Replica {
 
     /// The role that ends has served clients.
     pub(crate) fn note_served(&mut self) {
-        self.voting.reset_backoff();
+        self.voting.failed_roles = 0;
         self.trust.note_served();
     }
 
@@ -122,19 +123,20 @@ impl Replica {
         step: &mut Step,
     ) -> EndReason {
         let excused =
-            if self.clients.followed() == Some((leader, epoch)) { EXCUSED_OF_OWN_LEADER } else { EXCUSED };
+            if self.clients.followed == Some((leader, epoch)) { EXCUSED_OF_OWN_LEADER } else { EXCUSED };
         if self.trust.refused.refuse(leader, step.now_ms) > excused {
-            // Only an established leader is announced with the epoch that it leads (ZOOKEEPER-1732). One that this server has just
-            // helped to elect may be the outsider itself.
-            self.trust.has_diverged |= self.voting.vote().peer_epoch == epoch;
+            // Only an established leader is announced with the epoch that it leads (ZOOKEEPER-1732). One that
+            // this server has just helped to elect may itself be the server that has diverged.
+            self.trust.has_diverged |= self.voting.vote.peer_epoch == epoch;
             step.effects.push(Effect::Refused { leader, theirs, proven: self.history.proven() });
             self.apply_consent();
         }
         EndReason::CommittedAtStake
     }
 
-    /// With an operator's consent on this member, gives up the data for which it has refused candidates. Its
-    /// tree then counts as wrong: any leader replaces it, and it leads only if no other data is left.
+    /// After an operator has run `accept-loss` on this member, stops protecting the data for which it has
+    /// refused candidates. Its tree then counts as wrong: any leader replaces it, and the member leads only
+    /// if no other data is left.
     pub(crate) fn apply_consent(&mut self) {
         if self.trust.health.consent_ms.is_some() && self.trust.refuses_candidates() {
             if self.trust.condition() != Condition::Lost {
@@ -145,7 +147,7 @@ impl Replica {
         }
     }
 
-    /// The ensemble has this server's history.
+    /// Called when this server and the ensemble have the same history again.
     pub(crate) const fn end_divergence(&mut self) {
         self.trust.has_diverged = false;
         self.repairs.end();
@@ -156,46 +158,43 @@ impl Replica {
     /// currentEpoch does not show that, because a candidate stores it before any follower has its history.
     pub(crate) fn distrusts_zxids(&self) -> bool {
         self.trust.has_diverged
-            || self.repairs.pending().is_some()
+            || self.repairs.pending.is_some()
             || self.history.appended().epoch() == Epoch(0) && self.history.appended() > Zxid::ZERO
     }
 
-    /// A notification shows that its sender runs. A voter's own candidature also shows which epoch's history it holds.
-    /// The vote of an unfit voter does not.
+    /// Records that the sender of a notification is alive. If the sender votes for itself, this also records
+    /// its currentEpoch, which an unfit voter's vote does not show.
     pub(crate) fn note_candidate(&mut self, from: ServerId, notification: &Notification) {
         if let Some(masters) = self.masters.as_mut().filter(|_| self.members.votes(from)) {
             masters.note_alive(from);
         }
         let stands = notification.state == ServerState::Looking && notification.leader == from;
         if stands && notification.peer_epoch != Vote::UNFIT_EPOCH && self.members.votes(from) {
-            self.voting.note_candidate(from, notification.peer_epoch);
+            self.voting.candidate_epochs.insert(from, notification.peer_epoch);
         }
     }
 
     /// Whether the other voters that have an election link are a quorum without this server.
     pub(crate) fn are_others_a_quorum(&self) -> bool {
-        self.members.decides(|voter| voter != self.config.server && self.voting.peers_up().contains(&voter))
+        self.members.decides(|voter| voter != self.config.server && self.voting.peers_up.contains(&voter))
     }
 
     /// Whether this voter has left for lack of memory, and the others may do without it.
     pub(crate) fn prefers_to_stay_out(&self, now_ms: u64) -> bool {
-        self.fitness.is_short_of_memory && now_ms < self.voting.rejoin_at_ms() && self.are_others_a_quorum()
+        self.fitness.is_short_of_memory && now_ms < self.voting.rejoin_at_ms && self.are_others_a_quorum()
     }
 
     /// Whether this server's leader has a quorum without this server, as far as the election links show.
     pub(crate) fn can_others_serve(&self, leader: ServerId) -> bool {
         !self.members.votes(self.config.server)
             || self.members.decides(|voter| {
-                voter == leader || voter != self.config.server && self.voting.peers_up().contains(&voter)
+                voter == leader || voter != self.config.server && self.voting.peers_up.contains(&voter)
             })
     }
 
     /// The leader under which this server has served, if it has taken no role under another one since.
     pub(crate) fn lost_leader(&self) -> Option<ServerId> {
-        self.clients
-            .followed()
-            .map(|(leader, _)| leader)
-            .filter(|leader| *leader == self.voting.vote().leader)
+        self.clients.followed.map(|(leader, _)| leader).filter(|leader| *leader == self.voting.vote.leader)
     }
 
     /// When the next role may begin.
@@ -207,14 +206,14 @@ impl Replica {
         ElectionContext {
             config: &self.config,
             members: &self.members,
-            peers_up: self.voting.peers_up(),
-            abstaining: self.voting.abstaining(),
+            peers_up: &self.voting.peers_up,
+            abstaining: &self.voting.abstaining,
             refused: &self.trust.refused,
-            deposed: self.voting.deposed(),
+            deposed: self.voting.deposed,
             health: self.announced_health(),
             floor: self.ballot.floor(),
             is_empty: self.is_empty(),
-            rejoin_at_ms: self.voting.rejoin_at_ms(),
+            rejoin_at_ms: self.voting.rejoin_at_ms,
             is_disk_hung: self.fitness.disk() == DiskState::Hung,
         }
     }
@@ -237,8 +236,8 @@ impl Replica {
         self.trust.electorate(self.config.server, self.summary(), &self.members)
     }
 
-    /// This voter's health, unless its vote shows all that its peers need. An outsider shows an intact member that abstains, so
-    /// that no peer counts on its data.
+    /// The health to append to this voter's notifications; `None` if its vote alone is enough. A member that
+    /// has diverged announces itself as intact and abstains, so that no peer counts on its data.
     fn announced_health(&self) -> Option<Health> {
         let is_shown = self.trust.is_plain() && matches!(self.ballot, Ballot::Stands(_));
         let health = if self.trust.has_diverged { Health::INTACT } else { self.trust.health };
@@ -317,10 +316,10 @@ impl Replica {
     pub(crate) fn settled_notification(&self, state: ServerState) -> Notification {
         Notification {
             state,
-            leader: self.voting.vote().leader,
-            zxid: self.voting.vote().zxid,
-            election_epoch: self.voting.round(),
-            peer_epoch: self.voting.vote().peer_epoch,
+            leader: self.voting.vote.leader,
+            zxid: self.voting.vote.zxid,
+            election_epoch: self.voting.round,
+            peer_epoch: self.voting.vote.peer_epoch,
             version: Notification::VERSION,
             config: Some(self.election_context().vote_text()),
         }
@@ -332,7 +331,7 @@ impl Replica {
         Notification { leader, zxid, peer_epoch, ..self.settled_notification(ServerState::Looking) }
     }
 
-    /// Sends a remark from a learner.
+    /// Sends a learner's notification with a [`Remark`], which is a zkfast message in a comment.
     pub(crate) fn send_remark(&self, remark: Remark, to: ServerId, effects: &mut Vec<Effect>) {
         let config = Some(remark.append_to(self.members.vote_text()));
         let notification = Notification { config, ..self.settled_notification(ServerState::Following) };
@@ -342,7 +341,7 @@ impl Replica {
     /// Sends a remark from a follower to the other followers.
     pub(crate) fn broadcast_remark(&self, remark: Remark, effects: &mut Vec<Effect>) {
         for to in self.members.voters() {
-            if to != self.config.server && to != self.voting.vote().leader {
+            if to != self.config.server && to != self.voting.vote.leader {
                 self.send_remark(remark, to, effects);
             }
         }

@@ -11,8 +11,9 @@ const ROLE_PAUSE_MS_MAX: u64 = 1000;
 /// The servers that agree on a leader take their roles within this time of each other, despite that backoff.
 pub(crate) const FOLLOW_MS_MAX: u64 = ROLE_PAUSE_MS_MAX + 500;
 
-/// The first pause after a local failure, in ticks: 1 minute for an observer and 10 s for a voter by default.
-/// It doubles up to the maximum, because every attempt may cost the leader a snapshot.
+/// The first pause after a [local failure](crate::Hint::LocalFailure), in ticks: 1 minute for an observer and
+/// 10 s for a voter by default. It doubles up to the maximum, because every attempt may cost the leader a
+/// snapshot.
 const OBSERVER_REJOIN_TICKS: u64 = 30;
 const VOTER_REJOIN_TICKS: u64 = 5;
 const REJOIN_PAUSE_MS_MAX: u64 = 300_000;
@@ -24,70 +25,40 @@ const TRANSFER_FACTOR: u64 = 9;
 /// A leader that is slow this soon after the last one probably has the same cause, such as the load.
 const SLOW_AGAIN_MS: u64 = 10_000;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Voting {
-    vote: Vote,
-    round: i64,
-    peers_up: BTreeSet<ServerId>,
+    /// The vote for the current leader, unless this server is looking.
+    pub(crate) vote: Vote,
+    /// The election round (Apache's logical clock).
+    pub(crate) round: i64,
+    /// The peers with a live election link.
+    pub(crate) peers_up: BTreeSet<ServerId>,
     /// The connected voters that are intact and abstain, for example because a disk hangs.
-    abstaining: BTreeSet<ServerId>,
-    candidate_epochs: BTreeMap<ServerId, Epoch>,
+    pub(super) abstaining: BTreeSet<ServerId>,
+    /// The currentEpoch with which each voter last voted for itself.
+    pub(crate) candidate_epochs: BTreeMap<ServerId, Epoch>,
     /// The roles begun since this server last served clients.
-    failed_roles: u32,
-    role_began_ms: u64,
+    pub(super) failed_roles: u32,
+    pub(crate) role_began_ms: u64,
     /// Local failures since this server last began to serve.
     local_failures: u32,
-    rejoin_at_ms: u64,
-    deposed: Option<Leadership>,
+    /// The end of the pause after a local failure. Until then this server joins no leader that the others
+    /// have elected without it.
+    pub(crate) rejoin_at_ms: u64,
+    /// The leadership that a quorum has ended, until this server serves again.
+    pub(crate) deposed: Option<Leadership>,
     /// After a handover: until when this server waits to serve under a successor.
-    handover_until_ms: Option<u64>,
+    pub(crate) handover_until_ms: Option<u64>,
     /// When a leader was last found to be slow.
-    slow_leader_ms: Option<u64>,
+    pub(crate) slow_leader_ms: Option<u64>,
     next_observer_reply_ms: u64,
 }
 
 impl Voting {
-    pub(super) const fn new() -> Self {
-        Self {
-            vote: Vote::NONE,
-            round: 0,
-            peers_up: BTreeSet::new(),
-            abstaining: BTreeSet::new(),
-            candidate_epochs: BTreeMap::new(),
-            failed_roles: 0,
-            role_began_ms: 0,
-            local_failures: 0,
-            rejoin_at_ms: 0,
-            deposed: None,
-            handover_until_ms: None,
-            slow_leader_ms: None,
-            next_observer_reply_ms: 0,
-        }
-    }
-
     // The result
-
-    /// The vote for the current leader, unless this server is looking.
-    pub(crate) const fn vote(&self) -> Vote {
-        self.vote
-    }
-
-    /// The election round (Apache's logical clock).
-    pub(crate) const fn round(&self) -> i64 {
-        self.round
-    }
-
-    pub(crate) const fn enter_round(&mut self, round: i64) {
-        self.round = round;
-    }
 
     pub(crate) const fn conclude(&mut self, elected: Elected) {
         (self.vote, self.round) = (elected.vote, elected.election_epoch);
-    }
-
-    /// A reconfig or an observer master has named the leader.
-    pub(crate) const fn appoint(&mut self, leader: ServerId) {
-        self.vote.leader = leader;
     }
 
     /// Notifications carry the established epoch from now on, not the previous one (ZOOKEEPER-1732).
@@ -97,25 +68,8 @@ impl Voting {
         self.handover_until_ms = None;
     }
 
-    pub(crate) const fn await_successor(&mut self, until_ms: u64) {
-        self.handover_until_ms = Some(until_ms);
-    }
-
-    pub(crate) const fn awaits_successor(&self) -> bool {
-        self.handover_until_ms.is_some()
-    }
-
     pub(crate) fn end_overdue_handover(&mut self, now_ms: u64) {
         self.handover_until_ms.take_if(|until_ms| now_ms >= *until_ms);
-    }
-
-    /// The leadership that a quorum has ended, until this server serves again.
-    pub(crate) const fn deposed(&self) -> Option<Leadership> {
-        self.deposed
-    }
-
-    pub(crate) const fn note_deposed(&mut self, leadership: Leadership) {
-        self.deposed = Some(leadership);
     }
 
     /// Whether `server` is the leader that was deposed.
@@ -125,38 +79,17 @@ impl Voting {
 
     // Peers
 
-    /// The peers with a live election link.
-    pub(crate) const fn peers_up(&self) -> &BTreeSet<ServerId> {
-        &self.peers_up
-    }
-
-    pub(crate) fn peer_up(&mut self, peer: ServerId) {
-        self.peers_up.insert(peer);
-    }
-
     pub(crate) fn peer_down(&mut self, peer: ServerId) {
         self.peers_up.remove(&peer);
         self.abstaining.remove(&peer);
     }
 
-    pub(super) const fn abstaining(&self) -> &BTreeSet<ServerId> {
-        &self.abstaining
-    }
-
+    /// Records whether `voter` abstains, so that elections do not wait for it.
     pub(crate) fn set_abstains(&mut self, voter: ServerId, abstains: bool) {
         match abstains {
             true => self.abstaining.insert(voter),
             false => self.abstaining.remove(&voter),
         };
-    }
-
-    /// The currentEpoch with which a voter last voted for itself.
-    pub(crate) fn candidate_epoch(&self, voter: ServerId) -> Option<Epoch> {
-        self.candidate_epochs.get(&voter).copied()
-    }
-
-    pub(super) fn note_candidate(&mut self, voter: ServerId, epoch: Epoch) {
-        self.candidate_epochs.insert(voter, epoch);
     }
 
     /// Limits an observer's replies to notifications to one in `interval_ms`. Returns whether it may send one now.
@@ -168,19 +101,11 @@ impl Voting {
         is_due
     }
 
-    pub(crate) const fn note_slow_leader(&mut self, now_ms: u64) {
-        self.slow_leader_ms = Some(now_ms);
-    }
-
     pub(crate) fn was_leader_slow_recently(&self, now_ms: u64) -> bool {
         self.slow_leader_ms.is_some_and(|last_ms| now_ms < last_ms + SLOW_AGAIN_MS)
     }
 
     // Backoff
-
-    pub(crate) const fn role_began_ms(&self) -> u64 {
-        self.role_began_ms
-    }
 
     pub(crate) const fn begin_role(&mut self, now_ms: u64) {
         (self.failed_roles, self.role_began_ms) = (self.failed_roles.saturating_add(1), now_ms);
@@ -195,23 +120,10 @@ impl Voting {
         (self.local_failures, self.rejoin_at_ms) = (self.local_failures.saturating_add(1), now_ms + pause_ms);
     }
 
-    /// Begins a pause that does not grow, because the next attempt costs the leader only a handshake.
+    /// Begins the pause of a voter that is short of memory. It does not grow, because the next attempt costs
+    /// the leader only a handshake.
     pub(crate) fn stay_out(&mut self, tick_ms: u64, now_ms: u64) {
         self.rejoin_at_ms = self.rejoin_at_ms.max(now_ms + tick_ms * VOTER_REJOIN_TICKS);
-    }
-
-    /// The cause of the local failure may be gone. The next failure still doubles the pause.
-    pub(crate) const fn end_pause(&mut self) {
-        self.rejoin_at_ms = 0;
-    }
-
-    /// See [`ElectionContext::rejoin_at_ms`](crate::election::ElectionContext::rejoin_at_ms).
-    pub(crate) const fn rejoin_at_ms(&self) -> u64 {
-        self.rejoin_at_ms
-    }
-
-    pub(super) const fn reset_backoff(&mut self) {
-        self.failed_roles = 0;
     }
 
     /// A learner that refuses its leader finds the same leader again at once. Without a backoff that would cause thousands of

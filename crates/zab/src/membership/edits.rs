@@ -1,4 +1,5 @@
-//! Rolling changes of the `server` lines, where a majority of the old lines and a majority of the new ones can be disjoint.
+//! Rolling manual edits of the `server.N` lines in the configuration, where a majority of the old lines and a
+//! majority of the new ones can be disjoint.
 //!
 //! 1. {1, 2, 3} is to grow to five. 4 and 5 are started with five lines, and 3 is restarted with them.
 //! 2. 3, 4 and 5 are a quorum of five, and 1 and 2 a quorum of three. Apache has two leaders then.
@@ -47,7 +48,7 @@ pub(super) struct HandEdits {
     /// Servers whose lines count this server's vote and allow a disjoint majority, without a transition on either side.
     conflicting: BTreeSet<ServerId>,
     /// On a server with the old lines: the voters that the new lines add, and whether each may be elected. They do not count here.
-    added: BTreeMap<ServerId, (Member, bool)>,
+    pub(super) added: BTreeMap<ServerId, (Member, bool)>,
 }
 
 pub(super) fn votes(ensemble: &Ensemble, server: ServerId) -> bool {
@@ -68,6 +69,7 @@ fn former_in(text: &[u8]) -> Option<Configuration> {
     Configuration::parse(former_lines(text)?.as_bytes())
 }
 
+/// Whether `configuration` has the same voters and quorum rule as `lines`.
 fn is_like(configuration: Option<&Configuration>, lines: &Ensemble) -> bool {
     configuration.is_some_and(|configuration| counts_alike(&configuration.ensemble, lines))
 }
@@ -96,15 +98,11 @@ impl HandEdits {
         self.former.as_ref()
     }
 
-    pub(super) const fn added(&self) -> &BTreeMap<ServerId, (Member, bool)> {
-        &self.added
-    }
-
     pub(super) fn conflicts_with(&self, server: ServerId) -> bool {
         self.conflicting.contains(&server)
     }
 
-    /// Whether one of this server and `server` counts by the other's lines too.
+    /// Whether this server or `server` is in transition, with the other's lines as its former lines.
     pub(super) fn is_joint_with(&self, server: ServerId, own: &Ensemble) -> bool {
         self.peers.get(&server).is_some_and(|peer| {
             is_like(self.former(), &peer.own.ensemble) || is_like(peer.former.as_ref(), own)
@@ -124,7 +122,8 @@ impl Membership {
         self.edits.former.is_some()
     }
 
-    /// Whether this server is a voter, and is not just being added to the configuration in a notification.
+    /// Whether this server is a voter, and was one in the sender's configuration `text` before any current
+    /// edit.
     pub(crate) fn has_voted_in(&self, text: Option<&[u8]>) -> bool {
         let theirs = text.and_then(|text| former_in(text).or_else(|| Configuration::parse(text)));
         self.votes(self.me) && theirs.is_none_or(|theirs| theirs.quorum.has(self.me))
@@ -147,7 +146,7 @@ impl Membership {
 
     /// Whether a text from another server holds the lines that the operator is replacing, and no later reconfig.
     pub(super) fn is_former(&self, text: &[u8]) -> bool {
-        let replaced = self.fixed.as_ref().map_or(0, super::FixedMembers::replaced);
+        let replaced = self.fixed.as_ref().map_or(0, |fixed| fixed.replaced);
         self.is_in_transition()
             && parse(text).is_some_and(|theirs| {
                 is_like(self.edits.former(), &theirs) && (!is_change(&theirs) || theirs.version <= replaced)

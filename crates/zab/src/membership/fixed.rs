@@ -1,13 +1,15 @@
-//! The members of a server without `reconfigEnabled`, whose own file may be older than the others'.
+//! The membership of a server without `reconfigEnabled`. Its configuration file may be older than the
+//! ensemble's real membership:
 //!
-//! 1. Server 1, which has that key, leads 2 and 3, and an administrator has it grow the ensemble to five. Most of the old members
-//!    and most of the new ones have the change in their logs when it is committed.
+//! 1. Server 1 has `reconfigEnabled`, and leads 2 and 3. A reconfig grows the ensemble to five. A majority of
+//!    the old members and a majority of the new ones log it.
 //! 2. 2 and 3 are cut off from the rest. Their files name three servers, of which they are two.
 //! 3. If they elected one of them, there would be two leaders: 1, 4 and 5 are a quorum of five.
 //!
-//! This server never changes its members by itself. If it learns of a newer configuration that counts votes differently, it
-//! abstains from elections until its own file matches, and follows the leader that the others elect. Every quorum of the old
-//! configuration includes a server that has seen the new one. A newer configuration that counts votes alike is adopted.
+//! A server without that key never changes its members by itself. If it learns of a newer configuration that
+//! counts votes differently, it abstains from elections until its own file matches, and follows the leader
+//! that the others elect. Every quorum of the old configuration includes a server that has seen the new one.
+//! A newer configuration that counts votes alike is adopted.
 //!
 //! A rolling manual edit of the `server` lines is not such a change: the previous lines can be ignored as long as there cannot be
 //! two disjoint quorums. That holds when one voter is added or removed. For larger edits see [`edits`](super::edits).
@@ -23,10 +25,10 @@ pub(super) struct FixedMembers {
     /// The configuration by which this server counts votes.
     own: Ensemble,
     /// The version of the configuration that `own` replaced.
-    replaced: i64,
+    pub(super) replaced: i64,
     /// The newest configuration known to be in force, as sent in NEWLEADER (Q60), and its version.
-    text: Bytes,
-    version: i64,
+    pub(super) text: Bytes,
+    pub(super) version: i64,
     /// Whether the newest configuration counts votes differently from `own`.
     differs: bool,
     /// Voters whose notifications show a newer configuration that counts votes differently.
@@ -40,14 +42,6 @@ impl FixedMembers {
         Self { own: own.clone(), replaced, text, version, differs: false, ahead: BTreeSet::new() }
     }
 
-    pub(super) const fn replaced(&self) -> i64 {
-        self.replaced
-    }
-
-    pub(super) const fn text(&self) -> &Bytes {
-        &self.text
-    }
-
     /// The text for notifications. It omits a version that a leader merely gave to the same voters (Q70): an Apache member without
     /// `reconfigEnabled` cannot adopt a newer version, and would restart its election on each such notification.
     pub(super) fn vote_text(&self) -> Bytes {
@@ -55,11 +49,7 @@ impl FixedMembers {
         if self.differs || is_reconfig { self.text.clone() } else { self.own.to_string().into() }
     }
 
-    pub(super) const fn version(&self) -> i64 {
-        self.version
-    }
-
-    /// A configuration that a leader leads with, or has ordered.
+    /// Records a configuration from NEWLEADER or from the log, if it is newer.
     pub(super) fn take(&mut self, text: &Bytes) {
         let Some(newer) = self.newer(text) else { return };
         let differs = !counts_alike(&newer, &self.own);
@@ -107,17 +97,13 @@ pub(super) fn quorums_meet(one: &Ensemble, other: &Ensemble) -> bool {
 
 /// Whether both have the same voters and quorum rule. Addresses are ignored.
 pub fn counts_alike(one: &Ensemble, other: &Ensemble) -> bool {
-    let voters = |ensemble: &Ensemble| ensemble.voters().map(|member| member.id).collect::<Vec<_>>();
-    let weights = |ensemble: &Ensemble| {
-        let weight = |id| ensemble.weights.get(&id).copied().unwrap_or(1);
-        voters(ensemble).into_iter().map(weight).collect::<Vec<_>>()
+    let weight = |ensemble: &Ensemble, id| ensemble.weights.get(&id).copied().unwrap_or(1);
+    let is_alike = |id| {
+        one.groups.get(&id) == other.groups.get(&id)
+            && (one.groups.is_empty() || weight(one, id) == weight(other, id))
     };
-    let groups = |ensemble: &Ensemble| {
-        voters(ensemble).into_iter().map(|id| ensemble.groups.get(&id).copied()).collect::<Vec<_>>()
-    };
-    voters(one) == voters(other)
-        && groups(one) == groups(other)
-        && (one.groups.is_empty() || weights(one) == weights(other))
+    one.voters().map(|voter| voter.id).eq(other.voters().map(|voter| voter.id))
+        && one.voters().all(|voter| is_alike(voter.id))
 }
 
 #[cfg(test)]
@@ -133,14 +119,14 @@ mod tests {
         Ensemble::parse(std::str::from_utf8(text).unwrap()).unwrap()
     }
 
-    /// Danger: servers with an older file elect a leader beside the one that there is; or one whose file is merely older
-    /// refuses everybody; or one wrong file stops all the others.
+    /// Danger: servers with an older file elect a leader beside the existing one; or a server whose file is
+    /// merely older refuses every leader; or one wrong file stops all the others.
     #[test]
     fn only_a_server_with_the_current_members_counts_votes() {
         let own = ensemble(&text(3, 0));
         let quorum = Quorum::new(&own).unwrap();
         let check = |members: &FixedMembers, version, is_uncertain| {
-            assert_eq!((members.version(), members.are_uncertain(&quorum)), (version, is_uncertain));
+            assert_eq!((members.version, members.are_uncertain(&quorum)), (version, is_uncertain));
         };
         let started = |own: &Ensemble, replaced, seen: &Bytes| {
             let mut members = FixedMembers::new(own, replaced);

@@ -1,11 +1,13 @@
-//! Ignores a server that has left this ensemble by `zkfast members recover`, or by a restore with other members.
+//! Ignores a server that has left this ensemble by `zkfast members recover`, or by a restore with other
+//! members.
 //!
 //! 1. Server 1 of {1, 2, 3} is cut off, and is recovered as {1}. 2 and 3 go on acknowledging writes.
 //! 2. At their next election they receive its notification, with a newer configuration and a later epoch.
 //! 3. If they adopted the configuration or the vote, the only servers that have those writes would stop serving.
 //!
-//! No quorum has committed that configuration. It is recognised by the epochs that both commands skip, which also works after later
-//! reconfigs and without `reconfigEnabled`. A removed server that really has missed so many elections is not needed by any quorum.
+//! No quorum has committed that configuration. Both commands skip [`RECOVERY_EPOCH_GAP`] epochs, and that gap
+//! identifies such a *foreign* server. This also works after later reconfigs and without `reconfigEnabled`. A
+//! removed server that really has missed so many elections is not needed by any quorum.
 
 use super::{Membership, counts_alike, parse};
 use crate::effect::{Effect, MembersNotice};
@@ -25,7 +27,8 @@ impl Membership {
     ) -> bool {
         let theirs = notification.config.as_deref().and_then(parse).filter(|theirs| {
             let epoch = notification.peer_epoch.max(Zxid(theirs.version).epoch());
-            // A server that never had a leader is about to join. Half of the gap is left for this side's own elections.
+            // A server with acceptedEpoch 0 is new, and must be able to join. Only half of the gap is
+            // required, because this side may have held elections since the recovery.
             let is_far_ahead =
                 accepted > Epoch(0) && epoch.0.saturating_sub(accepted.0) >= RECOVERY_EPOCH_GAP / 2;
             // `accept-loss` skips epochs too, and the voters' lines need not list an observer.

@@ -74,7 +74,8 @@ pub struct Membership {
     fixed: Option<FixedMembers>,
     edits: HandEdits,
     contacts: FirstContacts,
-    /// The voters of pending configurations that other servers have. They do not count here. With each, whether it may be elected.
+    /// The voters that this server knows only from other servers' pending configurations, and whether each
+    /// may be elected. Their votes do not count here.
     rumoured: BTreeMap<ServerId, (Member, bool)>,
     /// Each such voter's line in its own pending configuration, which is where it listens.
     own_lines: BTreeMap<ServerId, Member>,
@@ -157,10 +158,11 @@ impl Membership {
         self.fixed.is_none()
     }
 
-    /// The newest configuration that is known to be in force (Q60). Without `reconfigEnabled` this server may not count by it.
+    /// The newest configuration that is known to be in force (Q60). Without `reconfigEnabled` it may differ
+    /// from the configuration by which this server counts votes.
     pub fn text(&self) -> Bytes {
-        match self.fixed.as_ref().filter(|fixed| fixed.version() != self.committed().version) {
-            Some(fixed) => fixed.text().clone(),
+        match self.fixed.as_ref().filter(|fixed| fixed.version != self.committed().version) {
+            Some(fixed) => fixed.text.clone(),
             None => self.committed().to_string().into(),
         }
     }
@@ -168,7 +170,7 @@ impl Membership {
     /// The highest version that this server knows.
     pub(crate) fn newest_version(&self) -> i64 {
         let own = self.pending().unwrap_or(self.committed()).version;
-        self.fixed.as_ref().map_or(own, FixedMembers::version)
+        self.fixed.as_ref().map_or(own, |fixed| fixed.version)
     }
 
     /// Whether a reconfig has replaced the configuration in a notification.
@@ -189,7 +191,8 @@ impl Membership {
         Some(Zxid(pending.configuration.ensemble.version))
     }
 
-    /// A new epoch must be above this one, or the versions that it gives out would be older than the present one.
+    /// A new epoch must be above this one, because its zxids become versions, which must exceed the present
+    /// version.
     pub(crate) fn last_epoch(&self) -> Epoch {
         let before = Zxid(self.newest_version().saturating_sub(1)).epoch();
         if self.is_dynamic() && before < Epoch(Epoch::LAST.0 / 2) { before.max(Epoch(0)) } else { Epoch(0) }
@@ -221,12 +224,12 @@ impl Membership {
             && self.edits.former().is_none_or(|former| former.quorum.is_met_by(&has))
     }
 
-    /// The same for the committed configuration alone.
+    /// As [`Self::decides`], for the committed configuration alone.
     fn is_committed_quorum(&self, has: impl Fn(ServerId) -> bool) -> bool {
         self.committed.quorum.is_met_by(has)
     }
 
-    /// The highest value that servers which [decide](Self::decides) have all reached.
+    /// The highest value that every required quorum has reached, such as an acknowledged zxid.
     #[inline]
     pub(crate) fn reached<T: Copy + Ord>(&self, value_of: impl Fn(ServerId) -> Option<T>) -> Option<T> {
         let (old, new) = self.needed();
@@ -271,9 +274,9 @@ impl Membership {
         self.voters().into_iter().chain(self.outsiders().map(|(member, _)| member.id)).collect()
     }
 
-    /// The voters that this server knows only from other servers. With each, whether it may be elected.
+    /// The voters that only other servers' configurations have, and whether each may be elected.
     fn outsiders(&self) -> impl Iterator<Item = &(Member, bool)> {
-        self.rumoured.values().chain(self.edits.added().values())
+        self.rumoured.values().chain(self.edits.added.values())
     }
 
     /// The observers and the `connected` non-members, which a reconfig may have made voters since.
@@ -379,7 +382,7 @@ impl Membership {
         self.publish(effects);
     }
 
-    /// The history is the leader's now, and this is the newest configuration of that leader (Q39). Returns its version.
+    /// Records the leader's newest configuration, from NEWLEADER (Q39). Returns its version.
     pub(crate) fn announce(&mut self, text: &Bytes, effects: &mut Vec<Effect>) -> Option<i64> {
         if !self.is_dynamic() {
             self.take_fixed(text, effects);
@@ -444,7 +447,7 @@ impl Membership {
             && (before.member(leader).is_none() || addresses(before) == addresses(after))
     }
 
-    /// Whether the last activation, of which `before` is the result, has made an observer of this server or the reverse.
+    /// Whether `server` has changed between voter and observer since the configuration `before`.
     pub(crate) fn has_changed_role(&self, server: ServerId, before: &Ensemble) -> bool {
         observes(before, server) != self.observes(server)
     }
@@ -485,7 +488,7 @@ impl Membership {
     /// Passes the membership to the driver, and updates the text in notifications.
     fn publish(&mut self, effects: &mut Vec<Effect>) {
         self.update_vote_text();
-        let version = self.fixed.as_ref().map_or(self.committed().version, FixedMembers::replaced);
+        let version = self.fixed.as_ref().map_or(self.committed().version, |fixed| fixed.replaced);
         let own = Ensemble { version, ..self.committed().clone() };
         let stored = match self.edits.former() {
             None => Some((own, self.pending().cloned())),
@@ -502,6 +505,7 @@ impl Membership {
         }
     }
 
+    /// The effect that lists every server to which this one keeps an election connection.
     fn connect(&self) -> Effect {
         // A server keeps its address from the committed configuration until the reconfig is committed.
         let pending = self.pending().into_iter().flat_map(|pending| &pending.members);

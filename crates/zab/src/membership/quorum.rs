@@ -46,10 +46,9 @@ impl Quorum {
     /// The voters of `ensemble` and its rule.
     ///
     /// # Errors
-    /// An ensemble in which no set could ever decide.
+    /// If no set of servers could be a quorum, or there are too many voters.
     pub fn new(ensemble: &Ensemble) -> Result<Self, QuorumError> {
-        let mut voters: Vec<_> =
-            ensemble.members.iter().filter(|member| !member.observer).map(|member| member.id).collect();
+        let mut voters: Vec<_> = ensemble.voters().map(|member| member.id).collect();
         voters.sort_unstable();
         if voters.is_empty() {
             return Err(QuorumError::NoVoter);
@@ -89,7 +88,7 @@ impl Quorum {
         &self.voters
     }
 
-    /// Whether a server is one of them.
+    /// Whether `server` is a voter.
     pub fn has(&self, server: ServerId) -> bool {
         self.voters.contains(&server)
     }
@@ -121,17 +120,17 @@ impl Quorum {
         match &self.rule {
             Rule::Majority => self.voters.iter().filter(|voter| has(**voter)).count() > self.voters.len() / 2,
             Rule::Groups { groups, weights, group_weights } => {
-                let mut weighing = 0;
-                let mut won = 0;
+                let mut weighted_groups = 0;
+                let mut groups_won = 0;
                 for (group, total) in group_weights.iter().enumerate().filter(|(_, total)| **total > 0) {
-                    weighing += 1;
+                    weighted_groups += 1;
                     let weight: u64 = (0..self.voters.len())
                         .filter(|index| groups[*index] == group && has(self.voters[*index]))
                         .map(|index| weights[index])
                         .fold(0, u64::saturating_add);
-                    won += usize::from(weight > total / 2);
+                    groups_won += usize::from(weight > total / 2);
                 }
-                won > weighing / 2
+                groups_won > weighted_groups / 2
             }
         }
     }

@@ -3,9 +3,10 @@
 //! 1. Server 1 leads alone, and is paused. The empty servers 2 and 3 are started with three lines, to be added later.
 //! 2. 2 and 3 are a quorum of their lines. If they elected a leader, clients would see two histories.
 //!
-//! The kernel accepts connections for a paused process. So empty servers elect no empty leader while a connected voter has sent no
-//! notification. Once it has, they know its lines ([`edits`](super::edits)). A voter that is unreachable looks like one that has not
-//! been started yet; then the servers can only warn.
+//! The kernel accepts connections for a paused process. So empty servers elect no empty leader while a
+//! connected voter has sent no notification. Once it has sent one, they know its `server` lines
+//! ([`edits`](super::edits)). A voter that is unreachable looks like one that has not been started yet; then
+//! the servers can only warn.
 
 use super::{Membership, edits::allow_two_majorities, is_change, parse};
 use crate::effect::{Effect, MembersNotice};
@@ -15,6 +16,7 @@ use zkfast_wire::{Ensemble, ServerId};
 /// The wait for a silent voter, as a multiple of initLimit. It ends because a connection can outlive its peer's machine.
 const SILENCE_INIT_LIMITS: u64 = 10;
 
+/// What this server has received from the other voters since its start, and which warnings it has logged.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FirstContacts {
     /// The voters that have sent a notification since this server started.
@@ -29,6 +31,7 @@ pub(super) struct FirstContacts {
 }
 
 impl Membership {
+    /// Records that `from` has sent a notification.
     pub(crate) fn note_contact(&mut self, from: ServerId) {
         if self.takes_part(from) {
             self.contacts.heard.insert(from);
@@ -71,7 +74,8 @@ impl Membership {
         }
     }
 
-    /// `leads_with` is the configuration of `from`, if that server leads while this one serves under another leader.
+    /// Records whether `from` leads a second ensemble. `leads_with` is its configuration, if it leads while
+    /// this server serves under another leader.
     pub(crate) fn note_other_leader(&mut self, from: ServerId, leads_with: Option<&[u8]>, now_ms: u64) {
         let own = self.committed();
         // A deposed leader takes a moment to notice, also after a reconfig.
@@ -93,10 +97,10 @@ impl Membership {
 
     /// Called on each tick, with the start of the lease if this server serves. Another leader is reported once a later lease shows
     /// that this server's leader still has a quorum. Until then it may be the successor, after a reconfig that this server missed.
-    pub(crate) fn report_other_leaders(&mut self, lease_ms: Option<u64>, effects: &mut Vec<Effect>) {
-        let Some(lease_ms) = lease_ms else { return self.contacts.other_leaders.clear() };
+    pub(crate) fn report_other_leaders(&mut self, lease_start_ms: Option<u64>, effects: &mut Vec<Effect>) {
+        let Some(lease_start_ms) = lease_start_ms else { return self.contacts.other_leaders.clear() };
         for (server, (since_ms, lines)) in &mut self.contacts.other_leaders {
-            let lines = lines.take_if(|_| lease_ms > *since_ms);
+            let lines = lines.take_if(|_| lease_start_ms > *since_ms);
             effects.extend(
                 lines.map(|lines| Effect::from(MembersNotice::OtherLeader { server: *server, lines })),
             );

@@ -1,13 +1,16 @@
 //! Chooses the configuration at startup when the configuration files, the stored membership and the log disagree.
 //!
-//! A reconfig on disk overrides older files. Otherwise a server that began alone, grew to three, and got its first zoo.cfg back
-//! would lead alone beside the other two, as Apache's does. But the files may be newer than their version suggests: a host may
-//! have moved, or the data may be a copy for another ensemble. This server must then not contact the hosts named in the data.
+//! A reconfig on disk overrides older files. Otherwise a server whose ensemble grew from one to three, and
+//! whose first zoo.cfg was restored, would lead alone beside the other two, as Apache's does. But the files
+//! may be newer than their version suggests: a host may have moved, or the data may be a copy for another
+//! ensemble. This server must then not contact the hosts named in the data.
 //!
-//! | the older lines | voters | addresses |
+//! With `reconfigEnabled`, if the files' `server` lines are older than a reconfig on disk, the server uses:
+//!
+//! | if the files' lines | the voters of | the addresses of |
 //! |---|---|---|
-//! | were started with last, or have a version and share a server with the disk | the disk's | the disk's |
-//! | have the same voters, or are new and share a server | the disk's | the lines' |
+//! | were used at the last start, or have a version and share a server with the disk | the disk | the disk |
+//! | have the same voters, or are new and share a server | the disk | the files |
 //! | have other voters, and share no server | the server does not start | |
 //!
 //! Without `reconfigEnabled` the files override the stored membership. The exception: if that key was set at the last start, and
@@ -22,13 +25,15 @@ use zkfast_wire::{Ensemble, ensemble::Member};
 pub struct MembersOnDisk {
     /// The committed configuration of the last [`Effect::StoreMembers`](crate::Effect::StoreMembers).
     pub stored: Option<Ensemble>,
-    /// Its pending one, unless that was logged. During a rolling change of the lines: the new lines, with the same version.
+    /// The pending configuration that was stored with it, unless the log has it. During a rolling edit of the
+    /// `server` lines: the new lines, with the same version.
     pub announced: Option<Ensemble>,
     /// The file `.dynamic.next`. It counts only if Apache's server wrote it.
     pub next_file: Option<Ensemble>,
     /// The newest configuration in the history.
     pub logged: Option<Ensemble>,
-    /// If the last start was with `reconfigEnabled`: the lines that the files had at a start, the last without a version if any.
+    /// Set if the last start had `reconfigEnabled`: the `server` lines of an earlier start. The latest lines
+    /// without a version are preferred.
     pub start_lines: Option<Ensemble>,
 }
 
@@ -70,12 +75,14 @@ fn with_addresses_of(file: &Ensemble, mut stored: Ensemble) -> Ensemble {
 }
 
 impl Config {
-    /// Decides the members to start with. `ensemble` must be the lines of the configuration files, and `is_reconfig_enabled` set.
-    /// Returns what belongs into [`RecoveredHistory::members`](crate::RecoveredHistory::members). The data
-    /// directory stores no TLS ports, so the caller must restore them in the chosen members.
+    /// Decides the members to start with. `ensemble` must be the lines of the configuration files, and
+    /// `is_reconfig_enabled` set. Returns the value for
+    /// [`RecoveredHistory::members`](crate::RecoveredHistory::members). The data directory stores no TLS
+    /// ports, so the caller must restore them in the chosen members.
     ///
     /// # Errors
-    /// Either choice could do harm: an operator must say which is meant.
+    /// If the files and the disk have different voters and either choice could do harm. An operator must
+    /// decide.
     pub fn settle_members(&mut self, disk: MembersOnDisk) -> Result<Option<Ensemble>, ConflictingMembers> {
         if self.is_reconfig_enabled {
             return self.settle_dynamic(disk);
@@ -89,6 +96,7 @@ impl Config {
         }
     }
 
+    /// Without `reconfigEnabled`.
     fn settle_fixed(&mut self, disk: MembersOnDisk) -> Option<Ensemble> {
         let MembersOnDisk { stored, announced, logged, .. } = disk;
         // If the last run ended during a transition, it counted by both lines.
@@ -105,6 +113,7 @@ impl Config {
         logged.filter(|logged| logged.version > self.replaced_members)
     }
 
+    /// With `reconfigEnabled`.
     fn settle_dynamic(&mut self, disk: MembersOnDisk) -> Result<Option<Ensemble>, ConflictingMembers> {
         let file = self.ensemble.clone();
         let change = disk.change_after(&file);
@@ -173,7 +182,8 @@ mod tests {
         MembersOnDisk { stored: stored.cloned(), logged: logged.cloned(), ..MembersOnDisk::default() }
     }
 
-    /// Danger: a server leads by files that are older than its log; or a copy of production's data joins production.
+    /// Danger: a server leads by files that are older than its log; or a test server with a copy of
+    /// production's data joins production.
     #[test]
     fn a_reconfig_wins_over_older_files_of_the_same_ensemble() {
         let check = |file: &Ensemble, disk, committed: &Ensemble, pending: Option<&Ensemble>| {
@@ -203,7 +213,8 @@ mod tests {
         check(&alone, disk(Some(&first), Some(&first)), &alone, None);
     }
 
-    /// Danger: the first zoo.cfg comes back with its hosts spelled otherwise, or without the key, and its server leads alone.
+    /// Danger: the first zoo.cfg is restored with other host names, or without `reconfigEnabled`, and its
+    /// server leads alone.
     #[test]
     fn older_lines_with_other_voters_never_count() {
         let grown = lines("h", 5, FIRST + 5);

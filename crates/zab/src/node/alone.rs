@@ -1,4 +1,4 @@
-//! Role Alone: a standalone server. Its quorum is its own disk, so a transaction commits when it is durable.
+//! The role of a standalone server. Its quorum is its own disk, so a transaction commits when it is durable.
 
 use crate::{
     Effect,
@@ -10,23 +10,15 @@ use zkfast_wire::Zxid;
 /// State of a standalone server.
 #[derive(Clone, Debug)]
 pub(crate) struct Alone {
-    tail: Tail,
-    committed: Zxid,
+    pub(super) tail: Tail,
+    pub(super) committed: Zxid,
 }
 
 impl Alone {
-    /// A server whose recovered history ends at `last`. All of it counts as committed: with one server, what is on
-    /// its disk is what a quorum has.
+    /// A server whose recovered history ends at `last`. All of it counts as committed: the server's own disk
+    /// is the quorum.
     pub(crate) const fn new(last: Zxid) -> Self {
         Self { tail: Tail::recovered(last), committed: last }
-    }
-
-    pub(crate) const fn tail(&self) -> &Tail {
-        &self.tail
-    }
-
-    pub(crate) const fn committed(&self) -> Zxid {
-        self.committed
     }
 
     pub(crate) fn submit(&mut self, zxid: Zxid, record: Bytes, effects: &mut Vec<Effect>) {

@@ -1,12 +1,12 @@
 //! The broadcast phase with a batch of transactions as the unit of work.
 //!
-//! A batch has the same outcome as its transactions or packets one by one. [`Node::propose`] and [`Node::accept`] return the driver's
-//! work instead of effects with a record each, so the driver must have carried out all earlier effects.
+//! A batch has the same outcome as its transactions or packets one by one. [`Node::propose`] and
+//! [`Node::accept`] emit no effect for each record. The driver (the pipeline) sends and logs the batch
+//! itself, so it must have executed all earlier effects.
 
 use super::{MemberState, Node, State, take_packet};
 use crate::{
-    effect::LinkId,
-    effect::Step,
+    effect::{LinkId, Step},
     member::{Outcome, Replica},
     tail::Run,
 };
@@ -53,6 +53,7 @@ impl Node {
     }
 }
 
+/// Handles [`Event::Batch`](crate::Event::Batch): ACKs and COMMITs as one range, and others packet by packet.
 pub(super) fn take_batch(
     member: &mut Replica,
     state: &mut MemberState,

@@ -1,4 +1,6 @@
-//! What a member does about the [`Remark`] in a notification, in every role.
+//! Handles the [`Remark`] in a notification, in every role. A remark is a zkfast message in a comment: a
+//! report that the sender *misses* its silent leader, a probe, or the news that a quorum has *deposed* that
+//! leader ([`crate::extensions::silence`]).
 //!
 //! A deposition ends the epoch for all, including the servers that still receive the leader's heartbeats and the leader itself.
 //! Otherwise:
@@ -33,7 +35,8 @@ pub(super) fn receive(
         return !is_report;
     }
     let misses = is_report && remark == own.map(Remark::Missed);
-    // The sender counts this server's vote for another leader, or for none; or it learns that its leader is reachable.
+    // Reply with this server's vote if it does not follow the missed leader, so that the sender can count it
+    // as absent. If this server is that leader, the reply shows that it is reachable.
     if is_report && (!misses || matches!(state, MemberState::Leading(_))) {
         let vote = current_vote(member, state);
         step.effects.extend(vote.map(|notification| Effect::Notify { to: from, notification }));
@@ -44,26 +47,26 @@ pub(super) fn receive(
     let theirs = (notification.state != ServerState::Looking)
         .then_some(Leadership { leader: notification.leader, epoch: notification.peer_epoch });
     let has_lost_contact =
-        member.clients.lease_ms().is_some_and(|at_ms| overdue(step.now_ms, at_ms, timeout_ms));
+        member.clients.lease_start_ms().is_some_and(|at_ms| overdue(step.now_ms, at_ms, timeout_ms));
     let deposed = match remark {
         Some(Remark::Deposed(deposed))
             if own == Some(deposed) || deposed.epoch == member.epochs.current() =>
         {
             Some(deposed)
         }
-        // The remark was lost with its connection, and the next epoch has begun.
+        // `Remark::Deposed` may have been lost with its connection. A vote of a later epoch implies it.
         _ => own.filter(|own| {
             own.epoch == member.epochs.current()
-                && member.voting.vote().peer_epoch == own.epoch
+                && member.voting.vote.peer_epoch == own.epoch
                 && has_lost_contact
                 && theirs.is_some_and(|theirs| theirs.epoch > own.epoch && theirs.leader != own.leader)
         }),
     };
-    deposed.into_iter().for_each(|deposed| member.voting.note_deposed(deposed));
+    member.voting.deposed = deposed.or(member.voting.deposed);
     let mut is_deposed = deposed.is_some() && deposed == own;
     match state {
         MemberState::Leading(leading) if theirs == own => leading.note_following(from, step.now_ms),
-        MemberState::Learning(learner) if !is_deposed => match (learner.watch_mut(), remark) {
+        MemberState::Learning(learner) if !is_deposed => match (&mut learner.watch, remark) {
             (Some(_), Some(Remark::Probe(sent_ms))) => {
                 member.send_remark(Remark::Echo(sent_ms), from, step.effects)
             }
@@ -97,7 +100,7 @@ pub(super) fn notify_observers(member: &Replica, state: &MemberState, step: &mut
     if member.members.votes(member.config.server)
         && let Some(notification) = current_vote(member, state)
     {
-        let observers = member.voting.peers_up().iter().filter(|peer| !member.members.takes_part(**peer));
+        let observers = member.voting.peers_up.iter().filter(|peer| !member.members.takes_part(**peer));
         step.effects
             .extend(observers.map(|to| Effect::Notify { to: *to, notification: notification.clone() }));
     }

@@ -1,4 +1,6 @@
-//! The events that change a member's [`Fitness`](crate::member::fitness::Fitness), in every role.
+//! Handles the events that change a member's [`Fitness`](crate::member::fitness::Fitness), in every role. A
+//! member is *unfit* after a failed attempt to lead, or while it lacks disk space or memory. It then avoids
+//! being a candidate.
 
 use super::{Looking, MemberState, recovery::review_vote};
 use crate::{
@@ -8,11 +10,11 @@ use crate::{
 };
 use zkfast_wire::{Notification, ServerId, extension::DiskState};
 
-/// The rounds that a candidate may lose although it had votes. One is lost whenever a server with a later
-/// round joins.
+/// How many rounds a candidate with votes may lose before it is unfit. One round is lost whenever a server
+/// with a later round joins.
 const LOST_ROUNDS_MAX: u32 = 1;
 
-/// See [`Event::Disk`](crate::Event::Disk).
+/// Handles a change of the disks' state. A hung disk ends a role in which the member does not serve yet.
 pub(super) fn set_disk(
     member: &mut Replica,
     state: &mut MemberState,
@@ -32,7 +34,7 @@ pub(super) fn set_disk(
     Ok(())
 }
 
-/// See [`Event::Resign`](crate::Event::Resign).
+/// Ends a leader's role if the other voters can replace it, and a learner's role if its disk hangs.
 pub(super) fn resign(member: &mut Replica, state: &MemberState, because: EndReason) -> Outcome {
     let ends = match state {
         MemberState::Leading(leading) if because == EndReason::DiskFull => {
@@ -53,8 +55,8 @@ pub(super) fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Ste
     let has_learners = looking.parked.iter().any(|(_, info)| info.is_some());
     looking.parked_ms = if has_learners { looking.parked_ms + elapsed_ms.min(TICK_GAP_MS_MAX) } else { 0 };
     if looking.parked_ms > FOLLOW_MS_MAX {
-        // They have elected this server, and would wait until initLimit. It has withdrawn, has not received
-        // their votes, or also needs the voters of a reconfig that only its log has.
+        // These learners have elected this server, and would wait until initLimit. But it has withdrawn, has
+        // not received their votes, or also needs the voters of a reconfig that only its log has.
         for (link, _) in looking.parked.drain(..) {
             step.effects.push(Effect::Close { link, because: EndReason::NotLeading });
         }
@@ -68,7 +70,7 @@ pub(super) fn tick(member: &mut Replica, state: &mut MemberState, step: &mut Ste
     }
 }
 
-/// Ends a candidacy that has not even become a role:
+/// Makes a candidate unfit if others keep electing it, but it never sees a quorum itself:
 ///
 /// 1. Of five voters, only A reaches the candidate. A passes the candidate's vote on to the others.
 /// 2. They elect it and cannot connect, while the candidate has only two votes. It wins their next round too.

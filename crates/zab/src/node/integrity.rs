@@ -1,4 +1,4 @@
-//! Handles the results of the driver's checks of its data, by the rules of [`crate::trust::repair`].
+//! Handles the results of the pipeline's digest checks, by the rules of [`crate::trust::repair`].
 
 use super::{MemberState, recovery::review_vote};
 use crate::{
@@ -9,19 +9,21 @@ use crate::{
 };
 use zkfast_wire::Zxid;
 
+/// A matching digest may clear a doubt about this member's tree. A damaged or oversized tree ends the role.
 pub(super) fn receive(
     member: &mut Replica,
     state: &mut MemberState,
     event: IntegrityEvent,
     step: &mut Step,
 ) -> Outcome {
-    // The digests of its own time as leader prove nothing about a dissenting member.
-    let is_proof = |zxid: Zxid| match (member.trust.condition(), &*state) {
-        (Condition::Dissenting, MemberState::Learning(learner)) => zxid.epoch() == learner.epoch(),
+    // A `Dissenting` member is cleared only by a digest of its present leader. The digests from its own time
+    // as leader prove nothing.
+    let clears_doubt = |zxid: Zxid| match (member.trust.condition(), &*state) {
+        (Condition::Dissenting, MemberState::Learning(learner)) => zxid.epoch() == learner.epoch,
         (condition, _) => condition == Condition::Suspect,
     };
     if let IntegrityEvent::Compared { zxid, difference: None } = event
-        && is_proof(zxid)
+        && clears_doubt(zxid)
         && zxid > member.trust.health.last
     {
         member.trust.set(Condition::Intact, Zxid::ZERO);

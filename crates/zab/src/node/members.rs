@@ -1,4 +1,8 @@
-//! Passes notifications and time to the membership, together with what it must know about the current role.
+//! Passes notifications and ticks to the [`Membership`](crate::Membership), with the facts that it needs
+//! about the current role.
+//!
+//! A server is in *transition* while its `server` lines are edited in a rolling restart. It then needs a
+//! quorum of both the old and the new lines (`membership/edits.rs`).
 
 use super::{MemberState, current_vote};
 use crate::{
@@ -15,7 +19,7 @@ pub(super) fn serving_leader(member: &Replica, state: &MemberState) -> Option<Se
     match state {
         MemberState::Looking(_) => None,
         MemberState::Leading(leading) => leading.is_established().then_some(member.config.server),
-        MemberState::Learning(learner) => learner.is_active().then_some(learner.leader()),
+        MemberState::Learning(learner) => learner.is_active().then_some(learner.leader),
     }
 }
 
@@ -42,13 +46,16 @@ pub(super) fn receive(
     if has_changed && may_vote { Err(EndReason::OtherMembers) } else { Ok(()) }
 }
 
+/// Reports a second leader, and the voters that a new ensemble has had no contact with.
 pub(super) fn tick(member: &mut Replica, state: &MemberState, step: &mut Step) {
     let times = (step.now_ms, member.deadlines.init);
     let leader = serving_leader(member, state);
-    member.members.report_other_leaders(leader.map(|_| member.clients.lease_ms().unwrap_or(0)), step.effects);
+    member
+        .members
+        .report_other_leaders(leader.map(|_| member.clients.lease_start_ms().unwrap_or(0)), step.effects);
     match leader {
         None if member.is_empty() => {
-            member.members.await_voters(member.voting.peers_up(), times, step.effects)
+            member.members.await_voters(&member.voting.peers_up, times, step.effects)
         }
         None => {}
         Some(_) if member.members.is_in_transition() => {}
@@ -59,8 +66,9 @@ pub(super) fn tick(member: &mut Replica, state: &MemberState, step: &mut Step) {
     }
 }
 
-/// A lease that starts after the last old voter has changed proves that the current leader has every commit of a leader with the old
-/// lines, and has passed it to a quorum of the new ones.
+/// Ends the transition once the lease starts after the last old voter has changed its lines. That proves that
+/// the current leader has every commit of any leader with the old lines, and has replicated it to a quorum of
+/// the new lines.
 ///
 /// This is checked after every event, because an operator may stop another server as soon as the last changed one serves.
 #[cold]
@@ -69,7 +77,7 @@ pub(super) fn try_end_transition(member: &mut Replica, state: &mut MemberState, 
         return Ok(());
     }
     let since_ms = member.members.all_changed_since(step.now_ms);
-    let is_proven = since_ms.is_some() && member.clients.lease_ms() > since_ms;
+    let is_proven = since_ms.is_some() && member.clients.lease_start_ms() > since_ms;
     match state {
         MemberState::Leading(leading) if is_proven => {
             member.members.end_transition(step.effects);
@@ -89,7 +97,7 @@ pub(super) fn try_end_transition(member: &mut Replica, state: &mut MemberState, 
             }
         }
         MemberState::Learning(learner)
-            if is_proven || member.members.has_ended_transition(learner.leader(), learner.epoch()) =>
+            if is_proven || member.members.has_ended_transition(learner.leader, learner.epoch) =>
         {
             member.members.end_transition(step.effects);
         }

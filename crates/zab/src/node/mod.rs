@@ -1,8 +1,8 @@
 //! [`Node`], the crate's entry point. It dispatches events to the current role of a member or a standalone server.
 //!
-//! It runs on the pipeline core. Invariants, asserted in release builds too: acknowledged <= durable <= appended; committed <=
-//! acknowledged by a quorum; commits are in zxid order; a leader's zxids are consecutive; state is durable before it is promised
-//! to a peer.
+//! Its caller, the *driver*, is the pipeline or a simulator. Invariants, asserted in release builds too:
+//! acknowledged <= durable <= appended; committed <= acknowledged by a quorum; commits are in zxid order; a
+//! leader's zxids are consecutive; state is durable before it is promised to a peer.
 
 use crate::{
     config::{Config, RecoveredHistory},
@@ -38,32 +38,19 @@ pub const ROLLOVER_MARGIN: u32 = 1 << 20;
 
 /// A server's current role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Role {
     /// A standalone server.
     Alone,
     /// Without a leader.
     Looking,
-    /// Elected. `established`: a quorum holds its history and writes are ordered.
-    Leading {
-        /// Whether the epoch is established.
-        established: bool,
-        /// Voters that follow and are up to date.
-        synced_followers: usize,
-    },
-    /// Learning, with a vote.
-    Following {
-        /// The leader.
-        leader: ServerId,
-        /// Whether it is up to date and serves.
-        active: bool,
-    },
-    /// Learning, without a vote.
-    Observing {
-        /// The leader.
-        leader: ServerId,
-        /// Whether it is up to date and serves.
-        active: bool,
-    },
+    /// Elected. Once the epoch is `established`, a quorum holds this server's history and writes are ordered.
+    /// `synced_followers` counts the followers that are up to date.
+    Leading { established: bool, synced_followers: usize },
+    /// A learner with a vote. It is `active` once it is up to date and serves clients.
+    Following { leader: ServerId, active: bool },
+    /// A learner without a vote. It is `active` once it is up to date and serves clients.
+    Observing { leader: ServerId, active: bool },
 }
 
 /// One server's protocol state.
@@ -86,7 +73,7 @@ enum MemberState {
     Learning(Learner),
 }
 
-/// Learners may come before this server knows that it leads: their links wait, as in Apache's accept backlog.
+/// The state during an election.
 #[derive(Clone, Debug)]
 struct Looking {
     election: Election,
@@ -94,6 +81,8 @@ struct Looking {
     ticked_ms: u64,
     /// The rounds in which this server had votes, and which others ended before it was elected.
     lost_rounds: u32,
+    /// The links of learners that connected before this server knows that it leads, each with its first
+    /// packet. They wait, as in Apache's accept backlog.
     parked: Vec<(LinkId, Option<LearnerInfo>)>,
     /// For how long learners have waited on those links.
     parked_ms: u64,
@@ -108,7 +97,7 @@ impl Node {
     /// A member of an ensemble. It starts an election at once, and pushes the resulting actions onto `effects`.
     ///
     /// # Errors
-    /// If `config` has an ensemble in which nothing could ever be decided.
+    /// If the ensemble in `config` has no valid quorum.
     pub fn member(
         config: Config,
         recovered: RecoveredHistory,
@@ -147,8 +136,8 @@ impl Node {
                 synced_followers: leading.synced_followers(),
             },
             State::Member(_, MemberState::Learning(learner)) => {
-                let (leader, active) = (learner.leader(), learner.is_active());
-                match learner.observes() {
+                let (leader, active) = (learner.leader, learner.is_active());
+                match learner.observes {
                     false => Role::Following { leader, active },
                     true => Role::Observing { leader, active },
                 }
@@ -159,7 +148,7 @@ impl Node {
     /// The epoch under which this server appends to its log; a driver puts it into [`Event::Durable`].
     pub fn epoch(&self) -> Epoch {
         match &self.state {
-            State::Alone(alone) => alone.tail().appended().epoch(),
+            State::Alone(alone) => alone.tail.appended().epoch(),
             State::Member(member, _) => member.epochs.accepted(),
         }
     }
@@ -170,7 +159,7 @@ impl Node {
     /// ZOOKEEPER-1277): a member then steps down by itself, for a new epoch.
     pub fn next_zxid(&self) -> Option<Zxid> {
         match &self.state {
-            State::Alone(alone) => alone.tail().appended().next(),
+            State::Alone(alone) => alone.tail.appended().next(),
             State::Member(member, MemberState::Leading(leading)) => leading.next_zxid(member),
             State::Member(..) => None,
         }
@@ -179,7 +168,7 @@ impl Node {
     /// The last committed transaction that this server knows of; zero on a member that has not caught up yet.
     pub fn committed(&self) -> Zxid {
         match &self.state {
-            State::Alone(alone) => alone.committed(),
+            State::Alone(alone) => alone.committed,
             State::Member(member, _) => member.history.committed(),
         }
     }
@@ -191,16 +180,17 @@ impl Node {
 
     /// The start of a member's lease, on the clock of [`step`](Self::step); `None` before the first one, and on a server alone.
     ///
-    /// It is proven that at this time a quorum followed this server's leader, and that the leader has received all session
-    /// touches reported by then. (An Apache leader proves the second part only.) It never goes back.
+    /// It is proven that at this time a quorum followed this server's leader, and that the leader has
+    /// received all session touches reported by then. (An Apache leader proves the second part only.) The
+    /// value never decreases.
     pub fn lease_ms(&self) -> Option<u64> {
-        self.replica()?.clients.lease_ms()
+        self.replica()?.clients.lease_start_ms()
     }
 
     /// The last transaction handed to the log.
     pub fn appended(&self) -> Zxid {
         match &self.state {
-            State::Alone(alone) => alone.tail().appended(),
+            State::Alone(alone) => alone.tail.appended(),
             State::Member(member, _) => member.history.appended(),
         }
     }
@@ -214,8 +204,8 @@ impl Node {
         }
     }
 
-    /// Until when ticks only count time, if no other event comes. A driver may sleep through those ticks. It
-    /// then delivers each with its own time, before any other event.
+    /// The time before which a tick has nothing to send or to check, unless another event arrives. A driver
+    /// may sleep through those ticks. It then delivers each with its own time, before any other event.
     pub fn quiet_until_ms(&self, now_ms: u64) -> u64 {
         match &self.state {
             State::Member(member, _)
@@ -229,13 +219,14 @@ impl Node {
         }
     }
 
-    /// Takes one event, pushes what must be done about it onto `effects`, which the caller empties and reuses.
+    /// Handles one event, and pushes the resulting actions onto `effects`, which the caller empties and
+    /// reuses.
     ///
     /// `now_ms` is a monotonic clock in milliseconds; it never decides what is safe, only what is overdue.
     ///
     /// # Panics
-    /// If the driver broke its side: a zxid submitted that is not [`Node::next_zxid`]. To go on would be to
-    /// acknowledge what may be lost.
+    /// If a submitted zxid is not [`Node::next_zxid`]. Continuing could acknowledge a write that is then
+    /// lost.
     pub fn step(&mut self, now_ms: u64, event: Event, effects: &mut Vec<Effect>) {
         let step = &mut Step { now_ms, effects };
         match &mut self.state {
@@ -255,9 +246,6 @@ impl Node {
     }
 
     /// Asserts the invariants that hold between two events.
-    ///
-    /// # Panics
-    /// If it does not hold.
     pub fn check(&self) {
         match &self.state {
             State::Alone(alone) => alone.check(),
@@ -276,7 +264,7 @@ impl Node {
 fn step_alone(alone: &mut Alone, event: Event, effects: &mut Vec<Effect>) {
     match event {
         Event::Submit { zxid, record } => alone.submit(zxid, record, effects),
-        Event::Durable { epoch, zxid } if epoch == alone.tail().appended().epoch() => {
+        Event::Durable { epoch, zxid } if epoch == alone.tail.appended().epoch() => {
             alone.durable(zxid, effects)
         }
         // A standalone server has no peers.
@@ -288,7 +276,7 @@ fn step_alone(alone: &mut Alone, event: Event, effects: &mut Vec<Effect>) {
 
 fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step: &mut Step) -> Outcome {
     match event {
-        Event::Tick => tick(member, state, step),
+        Event::Tick => tick(member, state, step)?,
         Event::Notification { from, mut notification } => {
             if !deposition::receive(member, state, (from, &mut notification), step)
                 || member.members.is_foreign(from, &notification, member.epochs.accepted(), step.effects)
@@ -304,10 +292,10 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             }
             recovery::receive(member, state, (from, &mut notification), step);
             members::receive(member, state, from, &notification, step)?;
-            receive(member, state, from, &notification, step)
+            receive(member, state, from, &notification, step)?;
         }
         Event::PeerUp { peer } => {
-            member.voting.peer_up(peer);
+            member.voting.peers_up.insert(peer);
             if let MemberState::Learning(learner) = state {
                 learner.peer_up(peer);
             }
@@ -316,7 +304,6 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             if let Some(notification) = current_vote(member, state) {
                 step.effects.push(Effect::Notify { to: peer, notification });
             }
-            Ok(())
         }
         Event::PeerDown { peer } => {
             member.voting.peer_down(peer);
@@ -324,75 +311,54 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             recovery::review_vote(member, state, step);
             match state {
                 // This peer may have been the last one that the round waited for.
-                MemberState::Looking(_) => tick(member, state, step),
-                MemberState::Learning(learner) => learner.peer_down(peer, step.now_ms),
-                MemberState::Leading(_) => Ok(()),
+                MemberState::Looking(_) => tick(member, state, step)?,
+                MemberState::Learning(learner) => learner.peer_down(peer, step.now_ms)?,
+                MemberState::Leading(_) => {}
             }
         }
-        Event::Durable { zxid, .. } => durable(member, state, zxid, step.effects),
-        Event::Members { text } => {
-            member.members.append(&text, step.effects);
-            Ok(())
-        }
+        Event::Durable { zxid, .. } => durable(member, state, zxid, step.effects)?,
+        Event::Members { text } => member.members.append(&text, step.effects),
         Event::Diverged => {
             member.trust.has_diverged = true;
             // Withdraws the vote of the first election.
-            Err(EndReason::CommittedAtStake)
+            return Err(EndReason::CommittedAtStake);
         }
-        Event::Cheaper { floor } => {
-            member.history.set_cheap_from(floor);
-            Ok(())
-        }
-        Event::Purged { floor } => {
-            member.history.purge(floor);
-            Ok(())
-        }
-        Event::Integrity(event) => integrity::receive(member, state, event, step),
+        Event::Cheaper { floor } => member.history.cheap_from = floor,
+        Event::Purged { floor } => member.history.purge(floor),
+        Event::Integrity(event) => integrity::receive(member, state, event, step)?,
         Event::TruncateFailed => {
             member.trust.set(Condition::Lost, member.history.appended());
-            Err(EndReason::NeedsSnapshot)
+            return Err(EndReason::NeedsSnapshot);
         }
-        Event::LossAccepted { consent_ms } => recovery::accept_loss(member, state, consent_ms, step),
-        Event::OutOfMemory => Err(EndReason::OutOfMemory),
-        Event::Hint(hint) => {
-            note_hint(member, hint, step.now_ms);
-            Ok(())
-        }
-        Event::Disk(disk) => fitness::set_disk(member, state, disk, step),
-        Event::Resign { because } => fitness::resign(member, state, because),
-        Event::HandOver => match state {
-            MemberState::Leading(leading) => leading.hand_over(member),
-            MemberState::Looking(_) | MemberState::Learning(_) => Ok(()),
-        },
-        Event::Up { link, dialled } => {
-            up(member, state, link, dialled, step);
-            Ok(())
-        }
-        Event::ObserverUp { link } => {
-            match state {
-                MemberState::Looking(_) => {
-                    step.effects.push(Effect::Close { link, because: EndReason::NoMaster })
-                }
-                MemberState::Leading(leading) => leading.up(link, step),
-                MemberState::Learning(learner) => learner.observer_up(member, link, step),
+        Event::LossAccepted { consent_ms } => recovery::accept_loss(member, state, consent_ms, step)?,
+        Event::OutOfMemory => return Err(EndReason::OutOfMemory),
+        Event::Hint(hint) => note_hint(member, hint, step.now_ms),
+        Event::Disk(disk) => fitness::set_disk(member, state, disk, step)?,
+        Event::Resign { because } => fitness::resign(member, state, because)?,
+        Event::Up { link, dialled } => up(member, state, link, dialled, step),
+        Event::ObserverUp { link } => match state {
+            MemberState::Looking(_) => {
+                step.effects.push(Effect::Close { link, because: EndReason::NoMaster })
             }
-            Ok(())
-        }
-        Event::Down { link } => down(member, state, link, step),
-        Event::Packet { link, packet } => take_packet(member, state, link, packet, step),
-        Event::Batch { link, batch } => batches::take_batch(member, state, (link, batch), step),
+            MemberState::Leading(leading) => leading.links.accept(link, step),
+            MemberState::Learning(learner) => learner.observer_up(member, link, step),
+        },
+        Event::Down { link } => down(member, state, link, step)?,
+        Event::Packet { link, packet } => take_packet(member, state, link, packet, step)?,
+        Event::Batch { link, batch } => batches::take_batch(member, state, (link, batch), step)?,
         event => match state {
-            MemberState::Looking(_) => Ok(()),
-            MemberState::Leading(leading) => step_leading(member, leading, event, step),
-            MemberState::Learning(learner) => step_learning(member, learner, event, step),
+            MemberState::Looking(_) => {}
+            MemberState::Leading(leading) => step_leading(member, leading, event, step)?,
+            MemberState::Learning(learner) => step_learning(member, learner, event, step)?,
         },
     }
+    Ok(())
 }
 
 fn note_hint(member: &mut Replica, hint: Hint, now_ms: u64) {
     let tick_ms = member.config.keys.tick_ms;
     match hint {
-        Hint::NearFrom(zxid) => member.history.set_near_from(zxid),
+        Hint::NearFrom(zxid) => member.history.near_from = zxid,
         Hint::ShortOfMemory(is_short) => member.fitness.is_short_of_memory = is_short,
         Hint::StayOut => {
             member.fitness.is_short_of_memory = true;
@@ -402,17 +368,16 @@ fn note_hint(member: &mut Replica, hint: Hint, now_ms: u64) {
             let votes = member.members.takes_part(member.config.server);
             member.voting.note_local_failure(votes, tick_ms, transfer_ms, now_ms);
         }
-        Hint::EndPause => member.voting.end_pause(),
-        Hint::SlowLeader => member.voting.note_slow_leader(now_ms),
+        Hint::EndPause => member.voting.rejoin_at_ms = 0,
+        Hint::SlowLeader => member.voting.slow_leader_ms = Some(now_ms),
     }
 }
 
 fn step_leading(member: &mut Replica, leading: &mut Leading, event: Event, step: &mut Step) -> Outcome {
     match event {
         Event::Submit { zxid, record } => leading.submit(member, zxid, record, step),
-        Event::EpochSaved { file, epoch } => {
-            return leading.epoch_saved(member, file, epoch, step);
-        }
+        Event::EpochSaved { file, epoch } => return leading.epoch_saved(member, file, epoch, step),
+        Event::HandOver => return leading.hand_over(member),
         Event::Transferred { link, through } => leading.transferred(member, link, through, step),
         Event::Heartbeat { .. } => leading.heartbeat(member, step),
         Event::Receiving { link } => leading.note_receiving(link),
@@ -420,7 +385,7 @@ fn step_leading(member: &mut Replica, leading: &mut Leading, event: Event, step:
         Event::Sync { link } => leading.sync(member, link, step),
         Event::Confirm => leading.confirm(member, step),
         Event::RevalidateAnswer { link, session, valid } => {
-            leading.links().send(link, Packet::RevalidateAnswer { session, valid }, step.effects);
+            leading.links.send(link, Packet::RevalidateAnswer { session, valid }, step.effects);
         }
         // A stale result of an operation started in an earlier role.
         _ => {}
@@ -438,10 +403,10 @@ fn step_learning(member: &mut Replica, learner: &mut Learner, event: Event, step
         Event::Relay { link, packet } => learner.relay(link, packet, step.effects),
         Event::Transferred { link, through } => learner.transferred(member, link, through, step),
         Event::Heartbeat { at_ms } => learner.heartbeat(at_ms, step.effects),
-        Event::Receiving { link } if learner.link() == Some(link) => {
-            learner.watch_mut().into_iter().for_each(|watch| watch.note_receiving());
+        Event::Receiving { link } if learner.link == Some(link) => {
+            learner.watch.iter_mut().for_each(|watch| watch.note_receiving());
         }
-        Event::ReadsPaused => learner.watch_mut().into_iter().for_each(|watch| watch.note_reads_paused()),
+        Event::ReadsPaused => learner.watch.iter_mut().for_each(|watch| watch.note_reads_paused()),
         Event::Forward { request } => learner.forward(request, step.effects),
         Event::Revalidate { session, timeout_ms } => learner.revalidate(session, timeout_ms, step.effects),
         // A stale result of an operation started in an earlier role.
@@ -474,7 +439,7 @@ fn current_vote(member: &Replica, state: &MemberState) -> Option<Notification> {
         MemberState::Looking(looking) => Some(looking.election.notification(&member.election_context())),
         MemberState::Leading(_) => Some(member.settled_notification(ServerState::Leading)),
         MemberState::Learning(learner) => {
-            (!learner.observes()).then(|| member.settled_notification(ServerState::Following))
+            (!learner.observes).then(|| member.settled_notification(ServerState::Following))
         }
     }
 }
@@ -490,7 +455,7 @@ fn receive(
     let own_state = match state {
         MemberState::Looking(looking) => {
             let outcome = looking.election.receive(from, notification, &member.election_context(), step);
-            member.voting.enter_round(looking.election.clock());
+            member.voting.round = looking.election.clock;
             if let Some(elected) = outcome {
                 *state = take_role(member, looking, elected, step);
             }
@@ -505,7 +470,7 @@ fn receive(
         MemberState::Learning(learner) if learner.has_leader_withdrawn(member, from, notification) => {
             return Err(EndReason::Withdrawn);
         }
-        MemberState::Learning(learner) if !learner.observes() => ServerState::Following,
+        MemberState::Learning(learner) if !learner.observes => ServerState::Following,
         // An observer's vote is never counted. Apache's observers reply anyway, and Apache's voters reply to every message of an
         // observer, which loops at network speed. But this observer may be the only remaining server in a member's outdated
         // configuration.
@@ -529,13 +494,11 @@ fn durable(member: &mut Replica, state: &mut MemberState, zxid: Zxid, effects: &
         return Ok(());
     }
     match state {
-        MemberState::Looking(_) => Ok(()),
-        MemberState::Leading(leading) => leading.durable(member, effects),
-        MemberState::Learning(learner) => {
-            learner.durable(member, effects);
-            Ok(())
-        }
+        MemberState::Looking(_) => {}
+        MemberState::Leading(leading) => leading.durable(member, effects)?,
+        MemberState::Learning(learner) => learner.durable(member, effects),
     }
+    Ok(())
 }
 
 fn up(member: &Replica, state: &mut MemberState, link: LinkId, dialled: Option<ServerId>, step: &mut Step) {
@@ -543,10 +506,8 @@ fn up(member: &Replica, state: &mut MemberState, link: LinkId, dialled: Option<S
         (MemberState::Looking(looking), None) if looking.parked.len() < LINKS_MAX => {
             looking.parked.push((link, None));
         }
-        (MemberState::Leading(leading), None) => leading.up(link, step),
-        (MemberState::Learning(learner), dialled @ Some(_)) => {
-            learner.up(member, link, dialled, step);
-        }
+        (MemberState::Leading(leading), None) => leading.links.accept(link, step),
+        (MemberState::Learning(learner), Some(_)) => learner.up(member, link, dialled, step),
         // Dialled in a former role, or by a server that takes this one for its leader.
         (MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_), _) => {
             step.effects.push(Effect::Close { link, because: EndReason::NotLeading });
@@ -557,16 +518,11 @@ fn up(member: &Replica, state: &mut MemberState, link: LinkId, dialled: Option<S
 fn down(member: &mut Replica, state: &mut MemberState, link: LinkId, step: &mut Step) -> Outcome {
     member.succession.link_down(link);
     match state {
-        MemberState::Looking(looking) => {
-            looking.parked.retain(|(parked, _)| *parked != link);
-            Ok(())
-        }
-        MemberState::Leading(leading) => {
-            leading.down(link);
-            Ok(())
-        }
-        MemberState::Learning(learner) => learner.down(member, link, step),
+        MemberState::Looking(looking) => looking.parked.retain(|(parked, _)| *parked != link),
+        MemberState::Leading(leading) => _ = leading.forget(link),
+        MemberState::Learning(learner) => learner.down(member, link, step)?,
     }
+    Ok(())
 }
 
 fn take_packet(

@@ -1,4 +1,5 @@
-//! The events that change a member's [`Health`], and with it the member's vote.
+//! Handles the events that change a member's [`Health`], and with it the member's vote. *Consent* means that
+//! an operator has run `accept-loss`.
 
 use super::{Looking, MemberState, leave, members::serving_leader, roles::open_round};
 use crate::{
@@ -15,9 +16,9 @@ use zkfast_wire::{Epoch, Notification, ServerId, Zxid, extension::take_health, v
 pub(super) fn apply_start_health(member: &mut Replica, looking: &mut Looking, step: &mut Step) {
     let StartHealth { health, last_time_ms, is_declared_new, .. } = member.config.health;
     member.trust.verified = last_time_ms.map(|_| member.history.appended());
-    // `initialize` is an operator's word that an empty member owes nothing.
-    let is_void = is_declared_new && member.is_empty() && health.last == Zxid::ZERO;
-    if !health.is_plain() && !is_void {
+    // With the file `initialize`, an operator declares that an empty member is new, and has lost nothing.
+    let is_new_member = is_declared_new && member.is_empty() && health.last == Zxid::ZERO;
+    if !health.is_plain() && !is_new_member {
         // Without `Config::votes_empty`, an empty member never stands.
         if std::mem::replace(&mut member.trust.health, health).condition == Condition::Lost {
             member.trust.health.condition = Condition::Lost;
@@ -27,7 +28,7 @@ pub(super) fn apply_start_health(member: &mut Replica, looking: &mut Looking, st
     }
 }
 
-/// See [`Event::LossAccepted`](crate::Event::LossAccepted).
+/// Records an operator's consent, if this member is recovering, refuses candidates or has no leader.
 pub(super) fn accept_loss(
     member: &mut Replica,
     state: &mut MemberState,
@@ -36,7 +37,7 @@ pub(super) fn accept_loss(
 ) -> Outcome {
     let is_refusing = refuses_candidates(member, state);
     let health = &mut member.trust.health;
-    // A suspect with a leader goes on acknowledging writes, which no earlier consent covers.
+    // A `Suspect` member with a leader goes on acknowledging writes, which no earlier consent covers.
     let waits = is_refusing || health.condition.is_recovering() || matches!(state, MemberState::Looking(_));
     if !waits || health.consent_ms.replace(consent_ms) == Some(consent_ms) {
         return Ok(());
@@ -73,15 +74,16 @@ pub(super) fn receive(
         notification.leader == from && notification.zxid < Zxid::ZERO && health.condition.is_intact();
     member.voting.set_abstains(from, abstains);
     if abstains {
-        // It abstains, for example because it has diverged.
+        // An intact sender that abstains may have diverged, so its history does not count.
         member.trust.forget_report(from);
     } else if notification.state == ServerState::Looking
         || notification.state == ServerState::Following && stated.is_some()
     {
-        // A follower may be waiting for a candidate that needs this vote. A leader may count on a forgotten promise.
+        // A follower's report counts, because its candidate may need this member's vote. A leader's does not,
+        // because it may rely on a promise that this member has forgotten.
         member.trust.note_report(from, health, stated.is_some() || notification.leader == from);
     }
-    let has_run = health.owes().current_epoch.max(health.last.epoch()) > Epoch(0)
+    let has_run = health.acknowledged().current_epoch.max(health.last.epoch()) > Epoch(0)
         || health.condition == Condition::Incomplete;
     if has_run
         && member.is_empty()
@@ -101,7 +103,7 @@ pub(super) fn receive(
 /// Opens another round if the voting rule now gives this member another vote.
 pub(super) fn review_vote(member: &mut Replica, state: &mut MemberState, step: &mut Step) {
     if let MemberState::Looking(looking) = state
-        && looking.election.own() != Vote::NONE
+        && looking.election.own != Vote::NONE
         && member.choose_ballot() != member.ballot
     {
         next_round(member, looking, step);
@@ -109,6 +111,6 @@ pub(super) fn review_vote(member: &mut Replica, state: &mut MemberState, step: &
 }
 
 fn next_round(member: &mut Replica, looking: &mut Looking, step: &mut Step) {
-    member.voting.enter_round(looking.election.clock());
+    member.voting.round = looking.election.clock;
     looking.election = open_round(member, step);
 }

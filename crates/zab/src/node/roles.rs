@@ -3,8 +3,7 @@
 use super::{Looking, MemberState, ROLLOVER_MARGIN, deposition};
 use crate::{
     deadlines::overdue,
-    effect::LinkId,
-    effect::{Effect, EndReason, Step},
+    effect::{Effect, EndReason, LinkId, Step},
     election::{Elected, Election, Vote},
     leader::Leading,
     learner::Learner,
@@ -12,7 +11,8 @@ use crate::{
 };
 use zkfast_wire::{ServerId, extension::DiskState, quorum::LearnerInfo};
 
-/// How long a vote for a server that is no voter here lasts: several attempts of that server to lead.
+/// How long this server keeps voting for a candidate that is not a voter in its own configuration. It allows
+/// for several attempts of that candidate to lead.
 const STRANGER_MS_MAX: u64 = 8000;
 
 /// Opens an election.
@@ -39,7 +39,7 @@ pub(super) fn look(member: &mut Replica, because: EndReason, step: &mut Step) ->
 pub(super) fn open_round(member: &mut Replica, step: &mut Step) -> Election {
     member.ballot = member.choose_ballot();
     let own = member.own_vote();
-    Election::start(member.voting.round(), own, member.pauses(), &member.election_context(), step)
+    Election::start(member.voting.round, own, member.pauses(), &member.election_context(), step)
 }
 
 /// Restarts the election after a vote for a candidate that appears only in a peer's pending configuration. If the
@@ -52,7 +52,7 @@ pub(super) fn reconsider(member: &Replica, looking: &Looking, now_ms: u64) -> Ou
     Ok(())
 }
 
-/// Gives up a role.
+/// Ends the current role: closes its links, stops serving, and starts an election or the next role.
 pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: EndReason, step: &mut Step) {
     let (served, suspends, epoch) = match state {
         MemberState::Looking(looking) => {
@@ -62,13 +62,13 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: EndR
             (false, false, member.epochs.accepted())
         }
         MemberState::Leading(leading) => {
-            if member.succession.successor().is_some() {
-                member.succession.linger(leading.take_live_links(), step.now_ms + member.deadlines.sync);
+            if member.succession.successor.is_some() {
+                member.succession.linger(leading.links.take_live(), step.now_ms + member.deadlines.sync);
             }
-            leading.close_all(because, step.effects);
+            leading.links.close_all(because, step.effects);
             member.fitness.note_end(because);
             if because == EndReason::HandedOver {
-                member.voting.await_successor(step.now_ms + 2 * member.deadlines.init);
+                member.voting.handover_until_ms = Some(step.now_ms + 2 * member.deadlines.init);
             }
             let suspends = because == EndReason::Rollover
                 || matches!(because, EndReason::HandedOver | EndReason::Reconfigured | EndReason::Deposed)
@@ -76,14 +76,14 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: EndR
             (leading.is_established(), suspends, member.epochs.accepted())
         }
         MemberState::Learning(learner) => {
-            if let Some(link) = learner.link() {
+            if let Some(link) = learner.link {
                 step.effects.push(Effect::Close { link, because });
             }
             learner.close_observers(step.effects);
             let is_near_rollover = member.history.appended().counter() >= u32::MAX - ROLLOVER_MARGIN;
             let suspends = learner.keeps_connections(member, because)
                 || is_near_rollover && because == EndReason::LinkDown;
-            (learner.is_active(), suspends, learner.epoch())
+            (learner.is_active(), suspends, learner.epoch)
         }
     };
     if served {
@@ -91,9 +91,9 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: EndR
         member.clients.stop(epoch, suspends, step);
     }
     if let Some(masters) = &mut member.masters {
-        masters.forget_alive(member.succession.successor().is_none());
+        masters.forget_alive(member.succession.successor.is_none());
     }
-    *state = match member.succession.take_successor() {
+    *state = match member.succession.successor.take() {
         Some(leader) => succeed(member, leader, because, step),
         None => look(member, because, step),
     };
@@ -109,7 +109,7 @@ fn succeed(member: &mut Replica, leader: ServerId, because: EndReason, step: &mu
         return look(member, because, step);
     }
     step.effects.push(Effect::Look { because });
-    member.voting.appoint(leader);
+    member.voting.vote.leader = leader;
     member.trust.promises_above = None;
     let mut state = begin(member, Vec::new(), step);
     // Apache's servers restart their election links now, and would not vote before initLimit.
@@ -121,7 +121,7 @@ fn succeed(member: &mut Replica, leader: ServerId, because: EndReason, step: &mu
     state
 }
 
-/// The election is over.
+/// Takes the role that the election has given this server.
 pub(super) fn take_role(
     member: &mut Replica,
     looking: &mut Looking,
@@ -130,7 +130,7 @@ pub(super) fn take_role(
 ) -> MemberState {
     member.voting.conclude(elected);
     let has_voted =
-        looking.election.own() != Vote::NONE && looking.election.candidate() == Some(elected.vote.leader);
+        looking.election.own != Vote::NONE && looking.election.candidate() == Some(elected.vote.leader);
     if member.trust.conclude(member.config.server, member.summary(), &member.members, has_voted) {
         member.history.forget_commits();
     }
@@ -139,13 +139,14 @@ pub(super) fn take_role(
 
 /// Leads or follows, according to the vote.
 fn begin(member: &mut Replica, parked: Vec<(LinkId, Option<LearnerInfo>)>, step: &mut Step) -> MemberState {
-    let (me, leader) = (member.config.server, member.voting.vote().leader);
+    let (me, leader) = (member.config.server, member.voting.vote.leader);
     member.voting.begin_role(step.now_ms);
     if leader == me {
-        return match Leading::start(member, parked, step) {
-            (leading, Ok(())) => MemberState::Leading(leading),
-            (mut leading, Err(because)) => {
-                leading.close_all(because, step.effects);
+        let mut leading = Leading::new(member, step.now_ms);
+        return match leading.start(member, parked, step) {
+            Ok(()) => MemberState::Leading(leading),
+            Err(because) => {
+                leading.links.close_all(because, step.effects);
                 member.fitness.note_end(because);
                 look(member, because, step)
             }

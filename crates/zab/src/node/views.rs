@@ -1,7 +1,7 @@
-//! Read-only views of a [`Node`], one for each subject that a driver asks about.
+//! Read-only views of a [`Node`], one for each subject that the driver (the pipeline) queries.
 //!
-//! A view is a reference, and costs nothing. Each exists in every role: outside of its own, its methods
-//! return false, `None` or nothing, unless they document another value.
+//! A view is a reference, and costs nothing. Each exists in every role: in a role to which it does not apply,
+//! its methods return false, `None` or nothing, unless they document another value.
 
 use super::{MemberState, Node, State, recovery::refuses_candidates};
 use crate::{
@@ -66,7 +66,7 @@ impl Node {
     }
 }
 
-/// See [`Node::leader`].
+/// This server as a leader.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderView<'a>(&'a Node);
 
@@ -112,8 +112,8 @@ impl LeaderView<'_> {
     /// for one failed attempt.
     pub fn is_handing_over(self) -> bool {
         let Some(member) = self.0.replica() else { return false };
-        let is_draining = self.0.leading().is_some_and(|(_, leading)| leading.is_draining());
-        (is_draining || member.voting.awaits_successor()) && member.are_others_a_quorum()
+        let is_draining = self.0.leading().is_some_and(|(_, leading)| leading.is_draining);
+        (is_draining || member.voting.handover_until_ms.is_some()) && member.are_others_a_quorum()
     }
 
     /// Whether a quorum reports this leader's links as slow.
@@ -135,7 +135,7 @@ impl LeaderView<'_> {
     /// This leader and its followers, without those that could not commit a write now.
     pub fn responsive_voters(self, now_ms: u64) -> Vec<ServerId> {
         let Some((member, leading)) = self.0.leading() else { return Vec::new() };
-        let followers = leading.links().values().filter(|link| link.is_responsive(now_ms, &member.deadlines));
+        let followers = leading.links.values().filter(|link| link.is_responsive(now_ms, &member.deadlines));
         let own = (member.fitness.disk() == DiskState::Working).then_some(member.config.server);
         followers.filter_map(|link| link.follower()).chain(own).collect()
     }
@@ -146,51 +146,50 @@ impl LeaderView<'_> {
     }
 }
 
-/// See [`Node::upstream`].
+/// A learner's link to its leader or observer master.
 #[derive(Clone, Copy, Debug)]
 pub struct UpstreamView<'a>(&'a Node);
 
 impl UpstreamView<'_> {
     /// The link, in any stage.
     pub fn link(self) -> Option<LinkId> {
-        self.0.learner()?.link()
+        self.0.learner()?.link
     }
 
     /// The link, once this learner serves. The driver may forward writes on it itself, but a sync needs
     /// [`Event::Forward`](crate::Event::Forward).
     #[inline]
     pub fn serving_link(self) -> Option<LinkId> {
-        self.0.learner().filter(|learner| learner.is_active())?.link()
+        self.0.learner().filter(|learner| learner.is_active())?.link
     }
 
     /// The follower from which this observer learns, unless it learns from the leader.
     pub fn observer_master(self) -> Option<ServerId> {
-        self.0.learner()?.master()
+        self.0.learner()?.master
     }
 
     /// Whether the other end is a zkfast server.
     #[inline]
     pub fn is_zkfast(self) -> bool {
-        self.0.learner().is_some_and(|learner| learner.capabilities().has(Capabilities::ZKFAST))
+        self.0.learner().is_some_and(|learner| learner.capabilities.has(Capabilities::ZKFAST))
     }
 
     /// Whether the leader records session moves, and takes
     /// [`ForwardedRequest::MOVED`](zkfast_wire::quorum::ForwardedRequest::MOVED).
     pub fn records_moves(self) -> bool {
-        self.0.learner().is_some_and(|learner| learner.capabilities().has(Capabilities::RECORDS_MOVES))
+        self.0.learner().is_some_and(|learner| learner.capabilities.has(Capabilities::RECORDS_MOVES))
     }
 
     /// Whether the leader does not take ClickHouse Keeper's writes.
     pub fn lacks_keeper_writes(self) -> bool {
-        self.0.learner().is_some_and(|learner| !learner.capabilities().has(Capabilities::KEEPER_WRITES))
+        self.0.learner().is_some_and(|learner| !learner.capabilities.has(Capabilities::KEEPER_WRITES))
     }
 
     /// Whether this learner serves, and its leader does not slow down for it. No leader does so for an
-    /// observer, and Apache's does so for nobody.
+    /// observer, and an Apache leader never does.
     pub fn is_credit_ignored(self) -> bool {
         self.0.learner().is_some_and(|learner| {
-            learner.is_active()
-                && (learner.observes() || !learner.capabilities().has(Capabilities::FLOW_CONTROL))
+            learner.is_active() && (learner.observes || !learner.capabilities.has(Capabilities::FLOW_CONTROL))
         })
     }
 
@@ -198,19 +197,19 @@ impl UpstreamView<'_> {
     pub fn has_fallen_back_to_leader(self) -> bool {
         let Some((member, learner)) = self.0.replica().zip(self.0.learner()) else { return false };
         let has_masters = member.masters.is_some() && member.members.voters().len() > 1;
-        let is_observer = learner.observes() && !member.members.takes_part(member.config.server);
-        has_masters && is_observer && learner.master().is_none()
+        let is_observer = learner.observes && !member.members.takes_part(member.config.server);
+        has_masters && is_observer && learner.master.is_none()
     }
 }
 
-/// See [`Node::learners`].
+/// The learners of a leader or an observer master.
 #[derive(Clone, Copy, Debug)]
 pub struct LearnersView<'a>(&'a Node);
 
 impl<'a> LearnersView<'a> {
     fn links(self) -> Option<&'a LearnerLinks> {
         match self.0.leading() {
-            Some((_, leading)) => Some(leading.links()),
+            Some((_, leading)) => Some(&leading.links),
             None => self.0.learner()?.observer_links(),
         }
     }
@@ -226,7 +225,7 @@ impl<'a> LearnersView<'a> {
             .filter(|(_, learner)| learner.stage == Stage::Active)
     }
 
-    /// Their numbers.
+    /// The numbers of learners and of their pending syncs.
     pub fn counts(self) -> Learners {
         match (self.0.leading(), self.links().zip(self.0.membership())) {
             (Some((member, leading)), _) => leading.learners(member),
@@ -280,7 +279,7 @@ impl<'a> LearnersView<'a> {
     }
 }
 
-/// See [`Node::ensemble`].
+/// The ensemble's voters, as this server knows them.
 #[derive(Clone, Copy, Debug)]
 pub struct VotersView<'a>(&'a Node);
 
@@ -307,7 +306,7 @@ impl VotersView<'_> {
 
     /// The end of this member's pause after a [`Hint`](crate::Hint), on the clock of [`Node::step`]; or 0.
     pub fn rejoin_at_ms(self) -> u64 {
-        self.0.replica().map_or(0, |member| member.voting.rejoin_at_ms())
+        self.0.replica().map_or(0, |member| member.voting.rejoin_at_ms)
     }
 }
 
@@ -322,7 +321,7 @@ pub struct ElectionWait {
     pub down: Vec<ServerId>,
     /// The candidates that lack this member's commits.
     pub refused: Vec<ServerId>,
-    /// Consent on any one of these voters can end the wait.
+    /// Consent (`accept-loss`) on any one of these voters can end the wait.
     pub may_accept_loss: Vec<ServerId>,
     /// That consent would give up all znodes.
     pub would_lose_all: bool,
@@ -330,7 +329,7 @@ pub struct ElectionWait {
     pub needs_tree: bool,
 }
 
-/// See [`Node::data`].
+/// The commit position and the health of this server's data.
 #[derive(Clone, Copy, Debug)]
 pub struct DataView<'a>(&'a Node);
 
@@ -347,8 +346,8 @@ impl DataView<'_> {
         self.0.replica().map_or_else(|| self.0.committed(), |member| member.history.known_committed())
     }
 
-    /// The state after which a member's log is known to hold its history. `None` on a standalone server,
-    /// whose whole log does.
+    /// The zxid after which a member's log is known to hold its complete history. `None` on a standalone
+    /// server, whose whole log does.
     pub fn history_floor(self) -> Option<Zxid> {
         Some(self.0.replica()?.history.tail().floor())
     }
@@ -369,7 +368,7 @@ impl DataView<'_> {
 
     /// The repair for which this member awaits a snapshot. The driver serves no client meanwhile.
     pub fn pending_repair(self) -> Option<Repair> {
-        self.0.replica()?.repairs.pending()
+        self.0.replica()?.repairs.pending
     }
 
     /// Whether the next snapshot replaces wrong or damaged data, and not just an old or empty state.
@@ -403,7 +402,7 @@ impl DataView<'_> {
     /// Set while this member has no leader because voters are not intact, or have different histories.
     pub fn election_wait(self) -> Option<ElectionWait> {
         let State::Member(member, MemberState::Looking(looking)) = &self.0.state else { return None };
-        if looking.election.is_staying_out() {
+        if looking.election.is_staying_out {
             return None;
         }
         let electorate = member.electorate();
@@ -424,7 +423,7 @@ impl DataView<'_> {
         let wait = ElectionWait {
             recovering: voters(&|_, health| health.is_some_and(|health| !health.condition.is_intact())),
             absent: voters(&|_, health| health.is_none()),
-            down: voters(&|voter, health| health.is_none() && !member.voting.peers_up().contains(voter)),
+            down: voters(&|voter, health| health.is_none() && !member.voting.peers_up.contains(voter)),
             refused: member.trust.refused.leaders(),
             may_accept_loss: voters(&|voter, health| {
                 can_elect && health.is_some_and(|health| may_accept(*voter, health))

@@ -1,8 +1,7 @@
 //! The links of a leader's learners, or of an observer master's observers.
 
 use crate::{
-    effect::LinkId,
-    effect::{Effect, EndReason, Step},
+    effect::{Effect, EndReason, LinkId, Step},
     membership::Membership,
     sync::progress::{Progress, Stage},
 };
@@ -28,7 +27,7 @@ pub struct Learners {
     pub pending_syncs: usize,
 }
 
-/// Indexing panics unless the link is open.
+/// The [`Progress`] of each open link. Indexing with a closed link panics.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LearnerLinks {
     links: BTreeMap<LinkId, Progress>,
@@ -79,6 +78,7 @@ impl LearnerLinks {
         self.iter().filter(|(_, progress)| progress.is_live())
     }
 
+    /// The links in this stage.
     pub(crate) fn at(&self, stage: Stage) -> Vec<LinkId> {
         self.iter().filter(|(_, progress)| progress.stage == stage).map(|(link, _)| *link).collect()
     }

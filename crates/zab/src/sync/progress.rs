@@ -2,8 +2,7 @@
 
 use crate::{
     deadlines::{Deadlines, overdue},
-    effect::LinkId,
-    effect::{Effect, EndReason},
+    effect::{Effect, EndReason, LinkId},
     member::Outcome,
     membership::Membership,
 };
@@ -21,9 +20,10 @@ const LEASE_REQUESTS_MAX: usize = 1024;
 const RESPONSIVE_MS_MIN: u64 = 2000;
 
 /// The link's stage in the handshake.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Stage {
     /// Nothing was received.
+    #[default]
     Greeting,
     /// FOLLOWERINFO or OBSERVERINFO has arrived; the epoch is not chosen yet.
     AwaitEpoch,
@@ -53,62 +53,40 @@ pub(crate) enum Transfer {
 }
 
 /// A learner's link.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) stage: Stage,
     pub(crate) server: Option<ServerId>,
-    /// Whether it is sent INFORM, and acknowledges nothing.
+    /// Whether the learner is sent INFORM, and acknowledges nothing.
     pub(crate) observer: bool,
     /// The flags that the learner has announced.
     pub(crate) capabilities: Capabilities,
     /// Whether its ACKEPOCH on this link was a new promise (Q44).
     pub(crate) has_promised: bool,
-    /// Its last digest report: see [`crate::trust::repair`].
+    /// The learner's digest minus the leader's, as last reported ([`crate::trust::repair`]).
     pub(crate) digest_delta: Option<i64>,
     /// Its last report about its disks.
     pub(crate) disk: Option<DiskState>,
     pub(crate) acked: Zxid,
     /// When NEWLEADER was queued for it.
     pub(crate) new_leader_ms: u64,
-    /// When the newest packet that it has answered was sent: it followed this leader then.
+    /// The send time of the newest packet that the learner has answered. It followed this leader at that
+    /// time.
     pub(crate) followed_ms: Option<u64>,
     /// The stamp of the newest PING that it has answered; 0 before the first.
     pub(crate) answered_stamp: u64,
     /// Its unanswered lease requests, oldest first: arrival times on a leader, round numbers on an observer master.
     lease_requests: VecDeque<u64>,
-    received_ms: u64,
-    /// Since when it has owed an acknowledgement and sent none. Apache's `SyncLimitCheck` times one proposal
-    /// instead, which may wait for two flushes.
-    owes_since_ms: Option<u64>,
+    /// The time of the learner's last packet.
+    pub(crate) received_ms: u64,
+    /// Since when an ACK has been outstanding without any ACK arriving. Apache's `SyncLimitCheck` times one
+    /// proposal instead, which may wait for two flushes.
+    unacked_since_ms: Option<u64>,
 }
 
 impl Progress {
-    pub(crate) const fn new(now_ms: u64) -> Self {
-        Self {
-            stage: Stage::Greeting,
-            server: None,
-            observer: false,
-            capabilities: Capabilities::NONE,
-            has_promised: false,
-            digest_delta: None,
-            disk: None,
-            acked: Zxid::ZERO,
-            new_leader_ms: now_ms,
-            followed_ms: None,
-            answered_stamp: 0,
-            lease_requests: VecDeque::new(),
-            received_ms: now_ms,
-            owes_since_ms: None,
-        }
-    }
-
-    pub(crate) const fn note_received(&mut self, now_ms: u64) {
-        self.received_ms = now_ms;
-    }
-
-    /// The time of its last packet.
-    pub(crate) const fn received_ms(&self) -> u64 {
-        self.received_ms
+    pub(crate) fn new(now_ms: u64) -> Self {
+        Self { new_leader_ms: now_ms, received_ms: now_ms, ..Self::default() }
     }
 
     /// Records the learner's FOLLOWERINFO or OBSERVERINFO.
@@ -180,22 +158,22 @@ impl Progress {
         }
     }
 
-    /// Whether it is between DIFF, TRUNC or SNAP and its acknowledgement of NEWLEADER.
+    /// Whether the learner is between DIFF, TRUNC or SNAP and its acknowledgement of NEWLEADER.
     pub(crate) const fn is_synchronising(&self) -> bool {
         matches!(self.stage, Stage::Transferring { .. } | Stage::AwaitReceipt { .. } | Stage::AwaitAck { .. })
     }
 
-    /// Whether live traffic goes to it.
+    /// Whether the learner is sent the broadcast of new transactions.
     pub(crate) const fn is_live(&self) -> bool {
         matches!(self.stage, Stage::AwaitAck { .. } | Stage::Synced | Stage::Active)
     }
 
-    /// Whether PROPOSAL and COMMIT go to it, not INFORM.
+    /// Whether the learner is sent PROPOSAL and COMMIT, and not INFORM.
     pub(crate) const fn is_follower(&self) -> bool {
         !self.observer
     }
 
-    /// The server, unless it observes. Its acknowledgements count if the membership has it for a voter.
+    /// The server, unless it observes. Its acknowledgements count only if it is a voter.
     pub(crate) fn follower(&self) -> Option<ServerId> {
         self.server.filter(|_| !self.observer)
     }
@@ -211,14 +189,14 @@ impl Progress {
     pub(crate) fn change_role(&mut self, observes: bool) -> bool {
         let is_change = std::mem::replace(&mut self.observer, observes) != observes;
         if is_change {
-            (self.followed_ms, self.answered_stamp, self.owes_since_ms) = (None, 0, None);
+            (self.followed_ms, self.answered_stamp, self.unacked_since_ms) = (None, 0, None);
         }
         is_change
     }
 
     pub(crate) fn proposed(&mut self, now_ms: u64) {
         if self.stage == Stage::Active {
-            self.owes_since_ms.get_or_insert(now_ms);
+            self.unacked_since_ms.get_or_insert(now_ms);
         }
     }
 
@@ -226,20 +204,22 @@ impl Progress {
     pub(crate) fn acknowledged(&mut self, zxid: Zxid, last: Zxid, now_ms: u64) {
         if zxid > self.acked {
             self.acked = zxid;
-            self.owes_since_ms = (zxid < last).then_some(now_ms);
+            self.unacked_since_ms = (zxid < last).then_some(now_ms);
         }
     }
 
-    /// Whether it has sent anything within syncLimit. Apache counts a learner that catches up for initLimit longer; a
-    /// leader that is cut off would then serve for that much longer too. A learner whose refill awaits a quorum is not part of one.
+    /// Whether the learner has sent anything within syncLimit. Apache counts a learner that catches up for
+    /// initLimit longer; a leader that is cut off would then serve for that much longer too. A learner that
+    /// still waits for its synchronisation to begin does not count.
     pub(crate) const fn is_present(&self, now_ms: u64, deadlines: &Deadlines) -> bool {
         !overdue(now_ms, self.received_ms, deadlines.sync)
             && !matches!(self.stage, Stage::AwaitElection { .. })
     }
 
-    /// Whether it is up to date, has working disks, and has answered and acknowledged without a long delay.
+    /// Whether the learner is up to date, has working disks, and has answered and acknowledged without a long
+    /// delay.
     pub(crate) fn is_responsive(&self, now_ms: u64, deadlines: &Deadlines) -> bool {
-        let since_ms = self.owes_since_ms.unwrap_or(u64::MAX).min(self.received_ms);
+        let since_ms = self.unacked_since_ms.unwrap_or(u64::MAX).min(self.received_ms);
         self.stage == Stage::Active
             && self.disk.is_none_or(|disk| disk == DiskState::Working)
             && !overdue(now_ms, since_ms, RESPONSIVE_MS_MIN.max(2 * deadlines.half_tick))
@@ -262,7 +242,7 @@ impl Progress {
         if overdue(now_ms, self.received_ms, silence_ms) {
             return Some(EndReason::Silent);
         }
-        let lags = self.owes_since_ms.is_some_and(|since_ms| overdue(now_ms, since_ms, deadlines.sync));
+        let lags = self.unacked_since_ms.is_some_and(|since_ms| overdue(now_ms, since_ms, deadlines.sync));
         lags.then_some(EndReason::Lagging)
     }
 }

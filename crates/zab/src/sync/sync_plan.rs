@@ -1,7 +1,7 @@
 //! Chooses DIFF, TRUNC or SNAP for a learner, by a decision table (Q49, Q50; `LearnerHandler.syncFollower`).
 //!
-//! The inputs are three facts: where the learner's log ends, which zxids the leader's history has, and where that
-//! history ends for this purpose. Rows are tried for every input in a test: exactly one holds.
+//! The inputs are three facts: where the learner's log ends, which zxids the leader's history has, and where
+//! that history ends for this purpose. A test shows that exactly one row matches each input.
 
 use crate::tail::Tail;
 use zkfast_wire::Zxid;
@@ -9,16 +9,10 @@ use zkfast_wire::Zxid;
 /// The synchronisation that precedes NEWLEADER.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SyncPlan {
-    /// DIFF, and the history after this zxid.
-    Diff {
-        /// The last transaction that both have.
-        after: Zxid,
-    },
-    /// TRUNC to this zxid, and the history after it, which is empty where the learner was merely ahead.
-    Trunc {
-        /// The last transaction that both have.
-        to: Zxid,
-    },
+    /// DIFF, and the history after `after`, which is the last transaction that both servers have.
+    Diff { after: Zxid },
+    /// TRUNC to the last transaction that both have, and the history after it, if there is any.
+    Trunc { to: Zxid },
     /// SNAP.
     Snapshot,
 }
@@ -30,8 +24,8 @@ pub(crate) struct SyncInputs<'a> {
     pub(crate) learner_last: Zxid,
     /// The leader's history.
     pub(crate) history: &'a Tail,
-    /// Where it ends for this learner: the last committed transaction of an established leader, or all that a
-    /// prospective leader begins with.
+    /// Where it ends for this learner: the last committed transaction of an established leader, or the whole
+    /// log of a leader that is not established yet.
     pub(crate) end: Zxid,
     /// `forceSnapshotSync`.
     pub(crate) force_snapshot: bool,
@@ -49,11 +43,14 @@ struct Row {
 
 /// The inputs, looked up once.
 struct Facts {
+    /// `forceSnapshotSync`.
     forced: bool,
+    /// The learner's last zxid.
     last: Zxid,
     end: Zxid,
     /// The leader's last transaction that is not above the learner's last; `None` where the log does not reach.
     common: Option<Zxid>,
+    /// The learner lacks so many records that a snapshot is cheaper.
     too_many: bool,
 }
 
@@ -71,8 +68,8 @@ impl Facts {
         }
     }
 
-    /// A zxid with counter 0 is no transaction: an Apache leader, or a learner that had SNAP from one, calls its
-    /// state so at the start of an epoch. It means "all that this epoch began with, and nothing else".
+    /// Whether the learner's zxid has counter 0. That is no transaction: an Apache leader, or a learner with
+    /// its snapshot, uses it for the state with which an epoch began.
     fn at_epoch_start(&self) -> bool {
         self.last.counter() == 0
     }
@@ -90,6 +87,7 @@ impl Facts {
     }
 }
 
+/// The decision table. `f` is the [`Facts`].
 const ROWS: [Row; 10] = [
     // Forced.
     Row { holds: |f| f.forced, plan: |_| SyncPlan::Snapshot },
@@ -108,7 +106,7 @@ const ROWS: [Row; 10] = [
         holds: |f| !f.forced && f.last > f.end && f.at_epoch_start() && f.common.is_some(),
         plan: |_| SyncPlan::Snapshot,
     },
-    // Behind the log: SNAP.
+    // Older than the leader's log: SNAP.
     Row { holds: |f| !f.forced && f.last != f.end && f.common.is_none(), plan: |_| SyncPlan::Snapshot },
     // Too far behind: SNAP.
     Row {
@@ -132,8 +130,8 @@ const ROWS: [Row; 10] = [
         },
         plan: |f| SyncPlan::Diff { after: f.common() },
     },
-    // The learner's log diverges within an epoch whose beginning the leader has.
-    // Stray end: TRUNC and DIFF.
+    // The learner's log diverges within an epoch whose beginning the leader has. Diverged within an epoch:
+    // TRUNC and DIFF.
     Row {
         holds: |f| {
             !f.forced
@@ -147,7 +145,7 @@ const ROWS: [Row; 10] = [
         plan: |f| SyncPlan::Trunc { to: f.common() },
     },
     // The learner's log ends in an epoch that the leader lacks. Apache never truncates across an epoch here.
-    // Stray epoch: SNAP.
+    // Unknown epoch: SNAP.
     Row {
         holds: |f| {
             !f.forced

@@ -2,8 +2,7 @@
 //! an observer master for its observers. After an error the caller closes the link.
 
 use crate::{
-    effect::LinkId,
-    effect::{Effect, EndReason, Step},
+    effect::{Effect, EndReason, LinkId, Step},
     extensions::SUSPENSION_RECORDS_MAX,
     member::{Outcome, Replica},
     sync::learner_links::LearnerLinks,
@@ -23,14 +22,15 @@ pub(crate) struct Synchroniser<'a> {
     /// The learner being synchronised.
     pub(crate) link: LinkId,
     pub(crate) epoch: Epoch,
-    /// Where the history ends that is sent as committed.
+    /// The last transaction that is sent as committed.
     pub(crate) end: Zxid,
     /// Whether the pending configuration, if there is one, is a proposal of this epoch.
     pub(crate) has_proposed_change: bool,
 }
 
 impl Synchroniser<'_> {
-    /// `SyncFollower`: how a learner whose log ends at `last` catches up, and the first stretch.
+    /// Sends DIFF, TRUNC or SNAP to a learner whose log ends at `last`, and the first part of the data (TLA+:
+    /// `SyncFollower`).
     pub(crate) fn begin(mut self, member: &Replica, last: Zxid, step: &mut Step) -> Outcome {
         let Self { link, end, .. } = self;
         let records_max = if self.links[link].capabilities.has(Capabilities::CLIENTS_WAIT) {
@@ -44,7 +44,7 @@ impl Synchroniser<'_> {
             end,
             force_snapshot: member.config.keys.force_snapshot,
             diff_records_max: member.config.keys.diff_records_max.max(records_max),
-            cheap_from: member.history.cheap_from(),
+            cheap_from: member.history.cheap_from,
         };
         let plan = mutated_plan(&inputs).unwrap_or_else(|| sync_plan(&inputs));
         let after = match plan {
@@ -84,17 +84,17 @@ impl Synchroniser<'_> {
         }
     }
 
-    /// Begins a transfer, or goes on with it. If there are too many, an observer has to come back later (Q78): together they would
-    /// take this server's share of disk and processor. A voter never waits.
+    /// Begins or continues a transfer. If too many are running, an observer must reconnect later (Q78),
+    /// because they would use up this server's disk bandwidth and CPU. A voter never waits.
     fn transferring(&mut self, member: &Replica, through: Zxid, by: Transfer) -> Outcome {
-        let most = match by {
+        let limit = match by {
             Transfer::History => member.config.keys.history_transfers_max,
             Transfer::Snapshot => member.config.keys.snapshot_transfers_max,
         };
         let is_same_kind = |progress: &Progress| matches!(progress.stage, Stage::Transferring { by: other, .. } if other == by);
         let progress = &self.links[self.link];
         let is_admitted = progress.is_follower() || progress.is_synchronising();
-        if !is_admitted && self.links.values().filter(|progress| is_same_kind(progress)).count() >= most {
+        if !is_admitted && self.links.values().filter(|progress| is_same_kind(progress)).count() >= limit {
             return Err(EndReason::TooManyTransfers);
         }
         self.links[self.link].stage = Stage::Transferring { through, by };
@@ -112,7 +112,7 @@ impl Synchroniser<'_> {
             Stage::Transferring { through: expected, by } if expected == through => by,
             _ => return Ok(()),
         };
-        progress.note_received(step.now_ms);
+        progress.received_ms = step.now_ms;
         if by == Transfer::Snapshot && progress.capabilities.has(Capabilities::FLOW_CONTROL) {
             progress.stage = Stage::AwaitReceipt { through };
             step.effects
@@ -137,7 +137,7 @@ impl Synchroniser<'_> {
             sent
         };
         let records = member.history.tail().records(after, committed);
-        if records > member.config.join_records_max || records > 0 && after < member.history.near_from() {
+        if records > member.config.join_records_max || records > 0 && after < member.history.near_from {
             self.transferring(member, committed, Transfer::History)?;
             step.effects.push(Effect::SendHistory { link, after, through: committed, committed });
             return Ok(());
@@ -159,7 +159,7 @@ impl Synchroniser<'_> {
         }
         progress.stage = Stage::AwaitAck { committed };
         progress.new_leader_ms = step.now_ms;
-        progress.note_received(step.now_ms);
+        progress.received_ms = step.now_ms;
         Ok(())
     }
 }

@@ -1,9 +1,15 @@
-//! The voting rule. `PROTOCOL.md` has its argument, under "Who may vote".
+//! The voting rule: whether a member is a candidate, and which history it requires of other candidates.
+//!
+//! Apache's election assumes that no server forgets what it has acknowledged. A damaged member may have
+//! forgotten it, and must not help to elect a leader without those writes:
 //!
 //! 1. A and B commit 7, which C lacks. A goes down, and B loses its disk.
 //! 2. If B voted, C would lead without 7, although A still has it.
+//!
+//! So voters report their [`Health`] to each other, and [`DEMANDS`] decides from those reports. *Consent*
+//! means that an operator has run `accept-loss`. `PROTOCOL.md` has the safety argument, under "Who may vote".
 
-use super::health::{Condition, Debt, Health, StateSummary};
+use super::health::{Condition, Damage, Health, StateSummary};
 use crate::membership::Membership;
 use std::collections::BTreeMap;
 use zkfast_mutation::Mutation;
@@ -12,20 +18,21 @@ use zkfast_wire::{ServerId, Zxid};
 /// A voter's part in an election.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ballot {
-    /// It is a candidate with this history, and votes for any better one.
+    /// The voter is a candidate with this history, and votes for any better candidate.
     Stands(StateSummary),
-    /// It votes for any other candidate, unless there is none.
+    /// The voter may not lead, and announces an empty history so that every other candidate wins.
     Yields,
-    /// It is [unfit](crate::member::fitness), and votes for any other candidate with at least its history.
+    /// The voter is [unfit](crate::member::fitness), and votes for any other candidate with at least its
+    /// history.
     Defers(StateSummary),
-    /// It has a debt, and votes for any other candidate with at least this history.
+    /// The voter is damaged, and votes for any other candidate with at least this history.
     Supports(StateSummary),
-    /// It only follows a leader that the others have elected.
+    /// The voter only follows a leader that the others have elected.
     Abstains,
 }
 
 impl Ballot {
-    /// The least history for which a member votes that is no candidate.
+    /// For a voter that is not a candidate itself: the history that a candidate must have to get its vote.
     pub(crate) const fn floor(self) -> Option<StateSummary> {
         match self {
             Self::Defers(floor) | Self::Supports(floor) => Some(floor),
@@ -37,34 +44,43 @@ impl Ballot {
 /// The history that a member requires of a candidate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum VoteDemand {
+    /// No candidate is good enough, so the member abstains.
     Unmeetable,
-    OwnDebt,
-    AllDebts,
+    /// Everything that this member has acknowledged.
+    OwnHistory,
+    /// Everything that any voter may have acknowledged.
+    AllHistories,
+    /// The newest history that some voter can still prove.
     BestRemaining,
 }
 
-/// `None` matches any value.
-type Row = (&'static str, Option<Debt>, [Option<bool>; 3], VoteDemand);
+/// A label, the member's damage, three more facts, and the resulting demand. `None` matches any value.
+type Row = (&'static str, Option<Damage>, [Option<bool>; 3], VoteDemand);
 
+/// Exactly one row matches each input. The columns are:
+///
+/// - outside: [`Electorate::is_outsider`].
+/// - consent: there is consent, and acknowledged writes may really be lost.
+/// - all reports: every voter has reported its health.
 #[rustfmt::skip]
-const TABLE: [Row; 7] = {
-    use {Debt::*, VoteDemand::*};
+const DEMANDS: [Row; 7] = {
+    use {Damage::*, VoteDemand::*};
     let (yes, no, any) = (Some(true), Some(false), None);
-    [   // row          debt            outside  consent  all reports
-        ("outsider",    None,          [yes,     any,     any], Unmeetable),
-        ("intact",      Some(Settled), [no,      any,     any], OwnDebt),
-        ("wrong tree",  Some(Known),   [no,      no,      any], OwnDebt),
-        ("waiting",     Some(Unknown), [no,      no,      no ], Unmeetable),
-        ("informed",    Some(Unknown), [no,      no,      yes], AllDebts),
-        ("released",    Some(Known),   [no,      yes,     any], BestRemaining),
-        ("released",    Some(Unknown), [no,      yes,     any], BestRemaining),
+    [   // row          damage            outside  consent  all reports
+        ("outsider",    None,            [yes,     any,     any], Unmeetable),
+        ("intact",      Some(Undamaged), [no,      any,     any], OwnHistory),
+        ("wrong tree",  Some(WrongTree), [no,      no,      any], OwnHistory),
+        ("waiting",     Some(LostFiles), [no,      no,      no ], Unmeetable),
+        ("informed",    Some(LostFiles), [no,      no,      yes], AllHistories),
+        ("released",    Some(WrongTree), [no,      yes,     any], BestRemaining),
+        ("released",    Some(LostFiles), [no,      yes,     any], BestRemaining),
     ]
 };
 
-fn rows(debt: Debt, facts: [bool; 3]) -> impl Iterator<Item = VoteDemand> {
-    TABLE.into_iter().filter_map(move |(_, row_debt, cells, demand)| {
+fn matching_demands(damage: Damage, facts: [bool; 3]) -> impl Iterator<Item = VoteDemand> {
+    DEMANDS.into_iter().filter_map(move |(_, row_damage, cells, demand)| {
         let has_facts = cells.iter().zip(facts).all(|(cell, fact)| *cell != Some(!fact));
-        (has_facts && row_debt.is_none_or(|row_debt| row_debt == debt)).then_some(demand)
+        (has_facts && row_damage.is_none_or(|row_damage| row_damage == damage)).then_some(demand)
     })
 }
 
@@ -72,24 +88,26 @@ fn rows(debt: Debt, facts: [bool; 3]) -> impl Iterator<Item = VoteDemand> {
 pub(crate) struct Electorate<'a> {
     pub(super) members: &'a Membership,
     pub(super) own: Health,
-    /// Includes this member.
+    /// The health of each voter that has reported, including this member.
     pub(crate) present: BTreeMap<ServerId, Health>,
-    /// An operator has accepted a loss, on any of them, after this member's last write.
+    /// An operator has accepted a loss, on any of these voters, after this member's last write.
     pub(super) has_consent: bool,
+    /// This member's history has diverged from the ensemble's, or its `server` lines are outdated.
     pub(super) is_outsider: bool,
 }
 
 impl Electorate<'_> {
-    /// The newest history that any of them may have acknowledged.
-    pub(super) fn owed(&self) -> StateSummary {
-        self.present.values().map(Health::owes).fold(self.own.owes(), StateSummary::max)
+    /// The newest history that any reporting voter may have acknowledged.
+    pub(super) fn newest_acknowledged(&self) -> StateSummary {
+        self.present.values().map(Health::acknowledged).fold(self.own.acknowledged(), StateSummary::max)
     }
 
-    /// The newest history that one of the chosen voters can prove.
-    fn best(&self, is_chosen: fn(Condition) -> bool) -> Option<StateSummary> {
-        self.present.values().filter(|health| is_chosen(health.condition)).filter_map(Health::has).max()
+    /// The newest history that a voter can prove, among the voters whose condition passes `is_chosen`.
+    fn best_provable(&self, is_chosen: fn(Condition) -> bool) -> Option<StateSummary> {
+        self.present.values().filter(|health| is_chosen(health.condition)).filter_map(Health::provable).max()
     }
 
+    /// Whether every voter has reported, with a condition that passes `test`.
     fn are_all(&self, test: fn(Condition) -> bool) -> bool {
         self.members
             .voters()
@@ -97,57 +115,68 @@ impl Electorate<'_> {
             .all(|voter| self.present.get(voter).is_some_and(|health| test(health.condition)))
     }
 
+    /// Whether the reporting voters that pass `test` are a quorum.
     pub(crate) fn is_quorum(&self, test: impl Fn(ServerId, &Health) -> bool) -> bool {
         self.members.decides(|voter| self.present.get(&voter).is_some_and(|health| test(voter, health)))
     }
 
-    /// Whether some voter has all that any voter may have acknowledged.
+    /// Whether all voters have reported, and one of them can prove everything that any may have acknowledged.
     pub(crate) fn is_nothing_lost(&self) -> bool {
-        self.are_all(|_| true) && self.best(|_| true) >= Some(self.owed())
+        self.are_all(|_| true) && self.best_provable(|_| true) >= Some(self.newest_acknowledged())
     }
 
-    /// Whether any of them could lead, given consent.
+    /// Whether some voter could lead, given consent.
     pub(crate) fn has_tree(&self) -> bool {
         self.present.values().any(|health| health.condition != Condition::Lost)
     }
 
-    /// Whether any of them could lead with more than an empty tree, given consent.
+    /// Whether some voter could lead with more than an empty tree, given consent.
     pub(crate) fn has_data(&self) -> bool {
-        self.best(|_| true).is_some_and(|best| best.last > Zxid::ZERO)
-            || self.present.values().any(|health| health.condition.debt() == Debt::Known)
+        self.best_provable(|_| true).is_some_and(|best_provable| best_provable.last > Zxid::ZERO)
+            || self.present.values().any(|health| health.condition.damage() == Damage::WrongTree)
     }
 
     pub(super) fn demand(&self) -> VoteDemand {
         let facts = [self.is_outsider, self.has_consent && !self.is_nothing_lost(), self.are_all(|_| true)];
-        rows(self.own.condition.debt(), facts).next().expect("a complete table")
+        matching_demands(self.own.condition.damage(), facts).next().expect("a complete table")
     }
 
     pub(crate) fn ballot(&self) -> Ballot {
         let (demand, own) = (self.demand(), self.own);
-        let least = match demand {
+        let required = match demand {
             VoteDemand::Unmeetable => return Ballot::Abstains,
-            VoteDemand::OwnDebt => own.owes(),
-            VoteDemand::AllDebts => self.owed(),
-            VoteDemand::BestRemaining => self.best(|_| true).unwrap_or(Health::INTACT.owes()),
-        };
-        let stands = match own.condition.debt() {
-            Debt::Settled => true,
-            Debt::Known => {
-                self.are_digests_wrong() || demand == VoteDemand::BestRemaining && least.last == Zxid::ZERO
+            VoteDemand::OwnHistory => own.acknowledged(),
+            VoteDemand::AllHistories => self.newest_acknowledged(),
+            VoteDemand::BestRemaining => {
+                self.best_provable(|_| true).unwrap_or(Health::INTACT.acknowledged())
             }
-            Debt::Unknown => own.has() >= Some(least) && own.has() > self.best(Condition::is_intact),
         };
-        if stands { Ballot::Stands(own.has().unwrap_or(own.owes())) } else { Ballot::Supports(least) }
+        let stands = match own.condition.damage() {
+            Damage::Undamaged => true,
+            Damage::WrongTree => {
+                self.are_digests_wrong() || demand == VoteDemand::BestRemaining && required.last == Zxid::ZERO
+            }
+            Damage::LostFiles => {
+                own.provable() >= Some(required) && own.provable() > self.best_provable(Condition::is_intact)
+            }
+        };
+        if stands {
+            Ballot::Stands(own.provable().unwrap_or(own.acknowledged()))
+        } else {
+            Ballot::Supports(required)
+        }
     }
 
-    /// Whether so many trees contradict their digests that this member's is as good as any.
+    /// For a member whose tree contradicts its digests: whether the digests are at fault, so that it may
+    /// lead. That is assumed if all voters' trees differ from them, or a quorum's trees differ by the same
+    /// amount.
     fn are_digests_wrong(&self) -> bool {
         if self.own.condition == Condition::Wrong {
             return self.are_all(|condition| condition == Condition::Wrong)
                 || Mutation::WrongMemberStands.is_on();
         }
-        self.is_quorum(|_, health| health.delta != 0 && health.delta == self.own.delta)
-            || self.are_all(|condition| condition.debt() == Debt::Known)
+        self.is_quorum(|_, health| health.digest_delta != 0 && health.digest_delta == self.own.digest_delta)
+            || self.are_all(|condition| condition.damage() == Damage::WrongTree)
     }
 }
 
@@ -157,9 +186,9 @@ mod tests {
 
     #[test]
     fn each_input_meets_exactly_one_row() {
-        for debt in [Debt::Settled, Debt::Known, Debt::Unknown] {
+        for damage in [Damage::Undamaged, Damage::WrongTree, Damage::LostFiles] {
             for facts in (0..8).map(|bits| [1, 2, 4].map(|bit| bits & bit != 0)) {
-                assert_eq!(rows(debt, facts).count(), 1, "{debt:?} {facts:?}");
+                assert_eq!(matching_demands(damage, facts).count(), 1, "{damage:?} {facts:?}");
             }
         }
     }

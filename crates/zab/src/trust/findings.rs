@@ -1,11 +1,14 @@
-//! Judges a member's files at its start. A start may find a new debt, and never settles one.
+//! Derives a member's [`Health`] from its files at startup.
+//!
+//! A member that may have lost acknowledged data has a *debt*, which only a leader's snapshot or an
+//! operator's consent settles. So a start may find a new debt, but never removes one.
 
-use super::health::{Condition, Debt, Health};
+use super::health::{Condition, Damage, Health};
 use crate::config::RecoveredHistory;
 use zkfast_mutation::Mutation;
 use zkfast_wire::{Epoch, Zxid};
 
-/// The facts that the driver has found beside the history.
+/// The facts that recovery has found on disk, apart from the history itself.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FileFindings {
     /// The file `memberState`.
@@ -35,13 +38,15 @@ enum FileLoss {
     DamagedFiles,
     /// Only the epoch files are left, or only `zkfast.member`.
     DeletedFiles,
+    /// The log ends before a transaction that was committed.
     ShortLog,
+    /// acceptedEpoch is missing or lower than currentEpoch, or a marker file is damaged.
     LostPromise,
-    /// An earlier start found a loss, and no leader has refilled the member since.
+    /// An earlier start found a loss, and no leader has sent the member a snapshot since.
     EarlierFault,
 }
 
-/// What follows from the digests.
+/// The result of comparing the tree with the digests in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum TreeFinding {
     /// The condition in `memberState` still applies.
@@ -82,6 +87,7 @@ const TREES: [FindingRow<TreeFinding>; 6] = {
     ]
 };
 
+/// The outcomes of the rows that match `facts`. There is always exactly one.
 fn rows<T: Copy>(table: &[FindingRow<T>], facts: [bool; 5]) -> impl Iterator<Item = T> {
     table.iter().filter_map(move |(_, cells, outcome)| {
         let has_facts = cells.iter().zip(facts).all(|(cell, fact)| *cell != Some(!fact));
@@ -145,7 +151,7 @@ impl FileFindings {
     /// The member's condition if it has lost nothing.
     fn tree_condition(&self, history: &RecoveredHistory) -> Condition {
         let stored = self.stored.condition;
-        let is_stored = stored.debt() == Debt::Known || stored == Condition::Dissenting;
+        let is_stored = stored.damage() == Damage::WrongTree || stored == Condition::Dissenting;
         let differs = self.differs_after.is_some();
         let is_at_new_leader = self.differs_after.is_some_and(|after| history.tail.ends_epoch(after));
         let facts = [self.repairs, is_stored, self.is_snapshot_wrong, differs, is_at_new_leader];
@@ -156,9 +162,11 @@ impl FileFindings {
         }
     }
 
+    /// The health of a member with this loss, whose tree has the condition `tree` and whose log ends at
+    /// `last`.
     fn health_after(&self, loss: FileLoss, tree: Condition, last: Zxid) -> Health {
         let logged = if self.is_short(last) { self.committed } else { last };
-        let owed = match loss {
+        let acknowledged = match loss {
             FileLoss::DamagedFiles => self.trace.map_or(logged, |trace| trace.max(logged)),
             // Scripts reset a whole ensemble in this way, so it counts as a lost disk.
             FileLoss::DeletedFiles => Zxid::ZERO,
@@ -166,7 +174,7 @@ impl FileFindings {
         };
         let has_usable_tree = loss != FileLoss::DamagedFiles && tree.is_intact();
         let condition = if has_usable_tree { Condition::Incomplete } else { Condition::Lost };
-        Health::new(condition, owed.max(self.stored.last))
+        Health::new(condition, acknowledged.max(self.stored.last))
     }
 
     fn describe(&self, loss: FileLoss, last: Zxid) -> String {

@@ -1,4 +1,8 @@
-//! How far a member's data can be trusted, and the text in which that is stored and sent to other members.
+//! How far a member's data can be trusted, and the text in which that is stored (in `memberState`) and sent
+//! to other members.
+//!
+//! A damaged member may have *acknowledged* a newer history than its files can *prove*. [`Health`] has both
+//! positions. A *refill* repairs the member with a leader's snapshot.
 
 use std::fmt;
 use zkfast_wire::{Epoch, Notification, Zxid};
@@ -17,8 +21,9 @@ pub enum Condition {
     /// Nothing is known to be wrong.
     #[default]
     Intact,
-    /// The tree matched the last digest of one leader, and not the first of the next. So it is that leader which contradicts the
-    /// log, however many servers have copied its tree. This member counts as intact, and ignores repair orders.
+    /// The tree matched the last digest of one leader, but not the first digest of the next. So the new
+    /// leader contradicts the log, however many servers have copied its tree. This member counts as intact,
+    /// and ignores repair orders.
     Dissenting,
     /// The tree differs from the leader's, and no quorum has shown which of them is wrong.
     Suspect,
@@ -39,22 +44,22 @@ const NAMES: [(Condition, &str); 6] = [
     (Condition::Lost, "lost"),
 ];
 
-/// How much a member may have acknowledged beyond the history that it can prove.
+/// The kind of damage, which decides how well a member knows what it has acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Debt {
-    Settled,
-    /// Its log and epochs are whole, and its tree proves nothing.
-    Known,
-    /// Files were lost, so only a lower bound is known.
-    Unknown,
+pub(super) enum Damage {
+    Undamaged,
+    /// The log and the epochs are complete, so they show what was acknowledged. The tree may be wrong.
+    WrongTree,
+    /// Files were lost, so only a lower bound of the acknowledged history is known.
+    LostFiles,
 }
 
 impl Condition {
-    pub(super) const fn debt(self) -> Debt {
+    pub(super) const fn damage(self) -> Damage {
         match self {
-            Self::Intact | Self::Dissenting => Debt::Settled,
-            Self::Suspect | Self::Wrong => Debt::Known,
-            Self::Incomplete | Self::Lost => Debt::Unknown,
+            Self::Intact | Self::Dissenting => Damage::Undamaged,
+            Self::Suspect | Self::Wrong => Damage::WrongTree,
+            Self::Incomplete | Self::Lost => Damage::LostFiles,
         }
     }
 
@@ -79,11 +84,13 @@ impl Condition {
 pub struct Health {
     /// What is known about the data.
     pub condition: Condition,
+    /// The currentEpoch of that history.
     epoch: Epoch,
     /// The last transaction of that history.
     pub last: Zxid,
-    /// A suspect's digest minus its leader's; 0 if it is not known.
-    pub(crate) delta: i64,
+    /// In the condition `Suspect`: this member's tree digest minus the leader's, or 0 if it is not known.
+    /// Members with equal values have equal trees.
+    pub(crate) digest_delta: i64,
     /// In an incomplete member's notification: the last transaction that it still has.
     usable: Zxid,
     /// When an operator ran `accept-loss` on this member, by its host's calendar, if it has joined no leader since.
@@ -96,16 +103,16 @@ impl Health {
 
     /// A member that has held the history through `last`.
     pub const fn new(condition: Condition, last: Zxid) -> Self {
-        Self { condition, epoch: last.epoch(), last, delta: 0, usable: Zxid::ZERO, consent_ms: None }
+        Self { condition, epoch: last.epoch(), last, digest_delta: 0, usable: Zxid::ZERO, consent_ms: None }
     }
 
-    /// The same with this time of an operator's consent.
+    /// Sets [`Self::consent_ms`].
     #[must_use]
     pub const fn with_consent(self, consent_ms: Option<i64>) -> Self {
         Self { consent_ms, ..self }
     }
 
-    /// Whether there is nothing to store or to announce.
+    /// Whether the member is `Intact` and has no consent, so that there is nothing to store or to announce.
     pub const fn is_plain(&self) -> bool {
         matches!(self.condition, Condition::Intact) && self.consent_ms.is_none()
     }
@@ -121,16 +128,17 @@ impl Health {
         }
     }
 
-    /// The newest history that the member is known to have held.
-    pub(crate) const fn owes(&self) -> StateSummary {
+    /// The newest history that the member may have acknowledged, as far as that is known.
+    pub(crate) const fn acknowledged(&self) -> StateSummary {
         StateSummary { current_epoch: self.epoch, last: self.last }
     }
 
-    /// The history that it can prove. currentEpoch says nothing about a log that has lost its end.
-    pub(super) fn has(&self) -> Option<StateSummary> {
+    /// The history that the member's files prove; `None` without a usable tree. If the log has lost its end,
+    /// currentEpoch proves nothing.
+    pub(super) fn provable(&self) -> Option<StateSummary> {
         match self.condition {
-            Condition::Incomplete => Some(Self::new(self.condition, self.usable).owes()),
-            condition => condition.is_intact().then(|| self.owes()),
+            Condition::Incomplete => Some(Self::new(self.condition, self.usable).acknowledged()),
+            condition => condition.is_intact().then(|| self.acknowledged()),
         }
     }
 
@@ -142,14 +150,14 @@ impl Health {
             condition: NAMES.iter().find(|(_, known)| *known == name)?.0,
             epoch: Epoch(words.next()?.parse().ok()?),
             last: Zxid(i64::from_str_radix(words.next()?, 16).ok()?),
-            delta: words.next().map_or(Some(0), |word| word.parse().ok())?,
+            digest_delta: words.next().map_or(Some(0), |word| word.parse().ok())?,
             usable: Zxid(words.next().and_then(|word| i64::from_str_radix(word, 16).ok()).unwrap_or(0)),
             consent_ms: words.next().and_then(|word| word.strip_prefix("accepted=")?.parse().ok()),
         })
     }
 
-    /// A sender whose notification states no health is intact, and its vote is at least its own history,
-    /// unless it abstains.
+    /// The health of a sender whose notification states none. Unless it abstains, the sender is intact, and
+    /// its vote is at least as new as its own history.
     pub(crate) const fn implied_by(notification: &Notification) -> Self {
         match notification.zxid {
             Zxid(..0) => Self::new(Condition::Lost, Zxid::ZERO),
@@ -162,6 +170,10 @@ impl fmt::Display for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (_, name) = NAMES.iter().find(|(known, _)| *known == self.condition).expect("each has a name");
         let consent = self.consent_ms.map(|time_ms| format!(" accepted={time_ms}")).unwrap_or_default();
-        write!(f, "{name} {} {:x} {} {:x}{consent}", self.epoch.0, self.last.0, self.delta, self.usable.0)
+        write!(
+            f,
+            "{name} {} {:x} {} {:x}{consent}",
+            self.epoch.0, self.last.0, self.digest_delta, self.usable.0
+        )
     }
 }

@@ -1,8 +1,9 @@
-//! Decides how far a member's data is trusted, and for whom the member may vote. The driver only reports facts.
+//! Decides how far a member's data is trusted, and for whom the member may vote. The pipeline only reports
+//! facts. *Consent* means that an operator has run `accept-loss`.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`health`] | the history that a member has, and the history that it owes |
+//! | [`health`] | the history that a member can prove, and the history that it may have acknowledged |
 //! | [`findings`] | the health that its files show at a start |
 //! | [`ballot`] | the voting rule |
 //! | [`refused`] | the leaders that lack this member's commits |
@@ -27,12 +28,14 @@ pub fn new_history_epoch(known: Epoch) -> Option<Epoch> {
     known.0.checked_add(RECOVERY_EPOCH_GAP).map(Epoch).filter(|epoch| *epoch < Epoch::LAST)
 }
 
+/// What a member knows about its own data and about that of the other voters.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DataTrust {
     pub(crate) health: Health,
-    /// The connected voters that take part in elections, as of their last notification that showed their history.
+    /// The health of each connected voter, from its last notification that showed its history.
     reports: BTreeMap<ServerId, Health>,
-    /// The voters that were seen without consent since this member last served.
+    /// The voters that have reported no consent since this member last served. If one of them reports consent
+    /// later, that consent is newer than this member's last write.
     waited_with: BTreeSet<ServerId>,
     /// This member has recorded no commit since this time, by its host's calendar.
     idle_since_ms: Option<i64>,
@@ -56,7 +59,7 @@ impl DataTrust {
         self.health.condition
     }
 
-    /// Consent lasts until the refill.
+    /// Changes the condition. Consent is kept until a leader has synchronised this member.
     pub(crate) const fn set(&mut self, condition: Condition, last: Zxid) {
         self.health = Health::new(condition, last).with_consent(self.health.consent_ms);
         self.promises_above = None;
@@ -80,7 +83,8 @@ impl DataTrust {
         (self.reports, self.waited_with, self.refused) = Default::default();
     }
 
-    /// Without a stated health, a vote for another server overstates its sender's history.
+    /// Records a voter's health. `is_exact` is false if the health was derived from a vote for another
+    /// server, which overstates the sender's history.
     pub(crate) fn note_report(&mut self, voter: ServerId, health: Health, is_exact: bool) {
         if is_exact || self.reports.get(&voter).is_none_or(|known| !known.is_plain()) {
             self.reports.insert(voter, health);
@@ -97,7 +101,7 @@ impl DataTrust {
         self.health.is_plain() && self.reports.values().all(Health::is_plain)
     }
 
-    /// `own` is where the epoch and the log of `me` end.
+    /// The input of the voting rule. `own` is the currentEpoch and last zxid of this member, `me`.
     pub(crate) fn electorate<'a>(
         &'a self,
         me: ServerId,
@@ -108,7 +112,8 @@ impl DataTrust {
         let mut present = self.reports.clone();
         present.insert(me, own);
         present.retain(|voter, _| members.votes(*voter));
-        // Consent covers only earlier writes. The calendars decide where this member has not seen it arrive.
+        // Consent covers only the writes before it. If this member has not seen the consent arrive, the two
+        // hosts' wall clocks decide the order.
         let is_later = |voter, consent_ms| {
             self.waited_with.contains(voter) || self.idle_since_ms.is_some_and(|idle_ms| idle_ms < consent_ms)
         };
@@ -119,7 +124,8 @@ impl DataTrust {
         Electorate { members, own, present, has_consent, is_outsider }
     }
 
-    /// An election is over. Returns whether this member gives up its commits with an operator's consent.
+    /// An election is over. Returns whether this member may discard its committed transactions, with an
+    /// operator's consent.
     pub(crate) fn conclude(
         &mut self,
         me: ServerId,
@@ -129,7 +135,8 @@ impl DataTrust {
     ) -> bool {
         let electorate = self.electorate(me, own, members);
         let is_released = electorate.demand() == VoteDemand::BestRemaining;
-        let epoch = new_history_epoch(electorate.owed().max(own).current_epoch).filter(|_| is_released);
+        let epoch = new_history_epoch(electorate.newest_acknowledged().max(own).current_epoch)
+            .filter(|_| is_released);
         self.promises_above = has_voted.then_some(epoch.unwrap_or(Epoch(0)));
         if is_released && self.condition() == Condition::Suspect {
             self.health.condition = Condition::Wrong;

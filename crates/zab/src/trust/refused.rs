@@ -1,9 +1,9 @@
 //! Leaders that this server refused because their history lacks what it knows to be committed.
 //!
 //! 1. A, B and C hold 1..9. A and B lose their disks, restart empty, and elect one another.
-//! 2. C comes. To follow them it would cut off 1..9, which are nowhere else by now.
-//! 3. So it refuses, and stays out. If it went on to vote for them and to dial them, or had them elect it where their new
-//!    history refuses C's, it would cost them their service; and one that was refused for a moment's reason must get in.
+//! 2. C returns. To follow A or B it would have to truncate 1..9, of which it now has the only copy.
+//! 3. So C refuses, and stays out. If it kept voting and dialling, or were elected, it would interrupt the
+//!    service of A and B. But a refusal may have a transient cause, so C must retry.
 //!
 //! So each refused leader has a backoff that grows from 0 to 5 minutes. Votes for that leader are ignored meanwhile.
 
@@ -13,8 +13,8 @@ use zkfast_wire::ServerId;
 /// Refusals of one leader that do not count as a divergence yet: it may have been deposed a moment ago.
 pub(crate) const EXCUSED: u32 = 1;
 
-/// The same for the leader that this server followed last, about 30 s in all. An Apache leader plans a synchronisation from its
-/// applied transactions, which lag behind the commits that it has sent.
+/// The limit for the leader that this server followed last: about 30 s of retries. An Apache leader plans a
+/// synchronisation from its applied transactions, which lag behind the commits that it has sent.
 pub(crate) const EXCUSED_OF_OWN_LEADER: u32 = 6;
 
 /// The backoff after the second consecutive refusal. It doubles each time, up to the maximum, because every attempt may cost the
@@ -40,7 +40,7 @@ impl RefusedLeaders {
     }
 
     /// Whether votes for `leader` are ignored.
-    pub(crate) fn has(&self, leader: ServerId, now_ms: u64) -> bool {
+    pub(crate) fn is_ignored(&self, leader: ServerId, now_ms: u64) -> bool {
         self.leaders.get(&leader).is_some_and(|(_, until_ms)| now_ms < *until_ms)
     }
 
@@ -62,12 +62,12 @@ mod tests {
         let mut pauses = Vec::new();
         for times in 1..=12 {
             assert_eq!(refused.refuse(leader, now_ms), times);
-            let pause_ms = (0..=300_000).find(|pause_ms| !refused.has(leader, now_ms + pause_ms));
+            let pause_ms = (0..=300_000).find(|pause_ms| !refused.is_ignored(leader, now_ms + pause_ms));
             pauses.push(pause_ms.expect("it ends") / 1000);
             now_ms += 300_000;
         }
         assert_eq!(pauses, [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300]);
-        assert!(!refused.has(ServerId(3), now_ms));
+        assert!(!refused.is_ignored(ServerId(3), now_ms));
         assert_eq!(refused.leaders(), [leader]);
     }
 }

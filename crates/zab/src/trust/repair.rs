@@ -33,17 +33,15 @@ pub enum Repair {
 /// A member's repair state, which outlives its roles.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Repairs {
-    pending: Option<Repair>,
+    /// The repair for which this member awaits a snapshot.
+    pub(crate) pending: Option<Repair>,
     allowed_from_ms: u64,
-    /// The last suspicion. It is never examined twice: if the quorum needs this member, each attempt can end the epoch.
+    /// The last [`Repair::Suspected`]. It is never tried twice: if the quorum needs this member, each attempt
+    /// can end the epoch.
     examined: Option<Repair>,
 }
 
 impl Repairs {
-    pub(crate) const fn pending(&self) -> Option<Repair> {
-        self.pending
-    }
-
     /// Returns false if the repair is rate-limited.
     pub(crate) fn begin(&mut self, repair: Repair, now_ms: u64) -> bool {
         let is_allowed = match repair {
