@@ -1,4 +1,5 @@
-//! Connections whose security handshake (`security`) is in progress, and the threads that run the handshakes.
+//! Runs the TLS and SASL handshakes between servers on helper threads. A *caller* is an incoming connection,
+//! and a *call* is an outgoing one.
 //!
 //! A connection is passed to its port only after authentication, so an unauthenticated one cannot displace another. Incoming and
 //! outgoing handshakes use separate threads, so unknown peers cannot block outgoing connections. Threads are started on demand
@@ -33,9 +34,9 @@ use zkfast_wire::vote::Greeting;
 const HANDSHAKES_MAX: usize = 64;
 
 /// The least time between two log lines about callers that were refused.
-const COMPLAINT_PAUSE: Duration = Duration::from_secs(1);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The scheduler gives such a thread a third of what it gives the pipeline.
+/// The nice value of handshake threads. It gives them 1/3 of the pipeline's CPU weight.
 const NICE: i32 = 5;
 
 /// Identifies a handshake; never reused.
@@ -58,7 +59,8 @@ impl Opened {
         Self { stream: Arc::new(SharedStream::new(socket)), address, received: Vec::new(), login: None }
     }
 
-    /// Logs the caller's login, if it has one. That waits until the connection is used, so that a probe leaves no line.
+    /// Logs the caller's login, if it has one. It is called only when the connection is used, so that probes
+    /// are not logged.
     pub(super) fn log_login(&self) {
         self.login.as_deref().into_iter().for_each(log_login);
     }
@@ -68,7 +70,7 @@ impl Opened {
 pub(super) type CallOutcome = Result<Opened, (SocketAddr, io::Error)>;
 
 /// The authentication result that is passed to the ports.
-pub(super) enum Proved {
+pub(super) enum FinishedHandshake {
     /// A caller on the election port.
     Voter(Greeting, Opened),
     /// A caller on the quorum port, or on that for observers.
@@ -77,6 +79,7 @@ pub(super) enum Proved {
     Call(DialOwner, CallOutcome),
 }
 
+/// The side of a handshake. `members` are the members' host names, for verifying a caller.
 enum Task {
     Accept { port: Port, members: Vec<String> },
     Call(Errand),
@@ -90,52 +93,52 @@ struct HandshakeJob {
 }
 
 /// A caller's greeting and login, and what was received after the handshake.
-type Finding = (HandshakeId, io::Result<(Admitted, Vec<u8>)>);
+type HandshakeReport = (HandshakeId, io::Result<(Admitted, Vec<u8>)>);
 
 /// A thread pool with one job queue. The threads exit when the queue closes.
-struct Crew {
+struct HandshakePool {
     jobs: (Sender<HandshakeJob>, Receiver<HandshakeJob>),
     /// Jobs that wait or run.
     unfinished: Arc<AtomicUsize>,
-    threads: usize,
+    thread_count: usize,
 }
 
-impl Crew {
+impl HandshakePool {
     fn new() -> Self {
-        Self { jobs: bounded(2 * HANDSHAKES_MAX), unfinished: Arc::default(), threads: 0 }
+        Self { jobs: bounded(2 * HANDSHAKES_MAX), unfinished: Arc::default(), thread_count: 0 }
     }
 }
 
 pub(super) struct PeerAuthenticator {
     security: Arc<LinkSecurity>,
-    threads: Everywhere,
+    helper_cpus: Everywhere,
     waker: Waker,
     callers: BTreeMap<HandshakeId, (Port, Opened)>,
     calls: BTreeMap<HandshakeId, (DialOwner, Opened)>,
-    for_callers: Crew,
-    for_calls: Crew,
+    for_callers: HandshakePool,
+    for_calls: HandshakePool,
     /// Handshake results: one per job, so the job limit bounds this channel.
-    findings: (Sender<Finding>, Receiver<Finding>),
-    last: u64,
+    reports: (Sender<HandshakeReport>, Receiver<HandshakeReport>),
+    last_id: u64,
     /// Callers that were refused since the start.
     pub(super) refused: u64,
-    complained_at: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 impl PeerAuthenticator {
-    pub(super) fn new(security: Arc<LinkSecurity>, threads: Everywhere, waker: Waker) -> Self {
+    pub(super) fn new(security: Arc<LinkSecurity>, helper_cpus: Everywhere, waker: Waker) -> Self {
         Self {
             security,
-            threads,
+            helper_cpus,
             waker,
             callers: BTreeMap::new(),
             calls: BTreeMap::new(),
-            for_callers: Crew::new(),
-            for_calls: Crew::new(),
-            findings: unbounded(),
-            last: 0,
+            for_callers: HandshakePool::new(),
+            for_calls: HandshakePool::new(),
+            reports: unbounded(),
+            last_id: 0,
             refused: 0,
-            complained_at: None,
+            logged_at: None,
         }
     }
 
@@ -145,12 +148,13 @@ impl PeerAuthenticator {
             self.make_room();
         }
         let members = options.addresses.values().flatten().map(|address| address.host.clone()).collect();
-        match self.give(&opened, Task::Accept { port, members }, Instant::now() + options.greeting_limit) {
+        match self.submit(&opened, Task::Accept { port, members }, Instant::now() + options.greeting_limit) {
             Ok(id) => drop(self.callers.insert(id, (port, opened))),
-            Err(error) => self.complain(port, opened.address, &error),
+            Err(error) => self.log_refusal(port, opened.address, &error),
         }
     }
 
+    /// Closes the oldest caller of the IP address that has the most callers.
     fn make_room(&mut self) {
         let mut by_address = BTreeMap::new();
         for (id, (_, caller)) in &self.callers {
@@ -159,7 +163,7 @@ impl PeerAuthenticator {
         let (_, Reverse(oldest)) = by_address.into_values().max().expect("there are callers");
         let (port, caller) = self.callers.remove(&oldest).expect("found above");
         caller.stream.close();
-        self.complain(port, caller.address, &io::Error::other("too many peer handshakes are pending"));
+        self.log_refusal(port, caller.address, &io::Error::other("too many peer handshakes are pending"));
     }
 
     /// Starts the handshake on an outgoing connection.
@@ -170,7 +174,7 @@ impl PeerAuthenticator {
         errand: Errand,
         deadline: Instant,
     ) -> io::Result<HandshakeId> {
-        let id = self.give(&opened, Task::Call(errand), deadline)?;
+        let id = self.submit(&opened, Task::Call(errand), deadline)?;
         self.calls.insert(id, (owner, opened));
         Ok(id)
     }
@@ -182,62 +186,66 @@ impl PeerAuthenticator {
         }
     }
 
-    fn give(&mut self, opened: &Opened, task: Task, deadline: Instant) -> io::Result<HandshakeId> {
-        let crew = match task {
+    /// Queues a handshake, and starts another thread if all are busy.
+    fn submit(&mut self, opened: &Opened, task: Task, deadline: Instant) -> io::Result<HandshakeId> {
+        let pool = match task {
             Task::Accept { .. } => &mut self.for_callers,
             Task::Call(_) => &mut self.for_calls,
         };
-        if crew.jobs.0.is_full() {
+        if pool.jobs.0.is_full() {
             return Err(io::Error::other("too many handshakes and logins are under way"));
         }
-        if crew.unfinished.load(SeqCst) >= crew.threads && crew.threads < HANDSHAKES_MAX {
-            let prover = Prover {
+        if pool.unfinished.load(SeqCst) >= pool.thread_count && pool.thread_count < HANDSHAKES_MAX {
+            let worker = HandshakeWorker {
                 security: Arc::clone(&self.security),
-                jobs: crew.jobs.1.clone(),
-                unfinished: Arc::clone(&crew.unfinished),
-                findings: self.findings.0.clone(),
+                jobs: pool.jobs.1.clone(),
+                unfinished: Arc::clone(&pool.unfinished),
+                reports: self.reports.0.clone(),
                 waker: self.waker.clone(),
             };
-            self.threads.spawn("peer-proof", move || prover.run())?;
-            crew.threads += 1;
+            self.helper_cpus.spawn("peer-proof", move || worker.run())?;
+            pool.thread_count += 1;
         }
-        self.last += 1;
-        let id = HandshakeId(self.last);
-        crew.unfinished.fetch_add(1, SeqCst);
+        self.last_id += 1;
+        let id = HandshakeId(self.last_id);
+        pool.unfinished.fetch_add(1, SeqCst);
         let job = HandshakeJob { id, stream: Arc::clone(&opened.stream), task, deadline };
-        crew.jobs.0.try_send(job).expect("there was room, and nobody else sends");
+        pool.jobs.0.try_send(job).expect("there was room, and nobody else sends");
         Ok(id)
     }
 
     /// The next finished handshake. A thread wakes the pipeline when there is one.
-    pub(super) fn take_finished(&mut self) -> Option<Proved> {
+    pub(super) fn take_finished(&mut self) -> Option<FinishedHandshake> {
         loop {
-            let (id, found) = self.findings.1.try_recv().ok()?;
+            let (id, outcome) = self.reports.1.try_recv().ok()?;
             if let Some((owner, call)) = self.calls.remove(&id) {
-                let found = found.map_err(|error| (call.address, error));
-                return Some(Proved::Call(owner, found.map(|(_, received)| Opened { received, ..call })));
+                let outcome = outcome.map_err(|error| (call.address, error));
+                return Some(FinishedHandshake::Call(
+                    owner,
+                    outcome.map(|(_, received)| Opened { received, ..call }),
+                ));
             }
             let Some((port, caller)) = self.callers.remove(&id) else { continue };
-            match found {
+            match outcome {
                 Ok((Admitted { greeting, login, .. }, received)) => {
                     let opened = Opened { received, login, ..caller };
                     return Some(match greeting {
-                        Some(greeting) => Proved::Voter(greeting, opened),
-                        None => Proved::Learner(port, opened),
+                        Some(greeting) => FinishedHandshake::Voter(greeting, opened),
+                        None => FinishedHandshake::Learner(port, opened),
                     });
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotConnected => {
                     log::debug!("{} disconnected before authenticating", caller.address)
                 }
-                Err(error) => self.complain(port, caller.address, &error),
+                Err(error) => self.log_refusal(port, caller.address, &error),
             }
         }
     }
 
-    fn complain(&mut self, port: Port, address: SocketAddr, error: &io::Error) {
+    fn log_refusal(&mut self, port: Port, address: SocketAddr, error: &io::Error) {
         self.refused += 1;
-        if self.complained_at.is_none_or(|at| at.elapsed() >= COMPLAINT_PAUSE) {
-            self.complained_at = Some(Instant::now());
+        if self.logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
+            self.logged_at = Some(Instant::now());
             // The error text may contain input from an untrusted peer.
             let reason: String =
                 error.to_string().chars().filter(|char| !char.is_control()).take(500).collect();
@@ -258,15 +266,15 @@ impl Drop for PeerAuthenticator {
 }
 
 /// A handshake worker thread.
-struct Prover {
+struct HandshakeWorker {
     security: Arc<LinkSecurity>,
     jobs: Receiver<HandshakeJob>,
     unfinished: Arc<AtomicUsize>,
-    findings: Sender<Finding>,
+    reports: Sender<HandshakeReport>,
     waker: Waker,
 }
 
-impl Prover {
+impl HandshakeWorker {
     fn run(self) {
         // On Linux this lowers only this thread's priority. If it fails, handshakes compete with the pipeline.
         let _ = rustix::process::nice(NICE);
@@ -276,7 +284,7 @@ impl Prover {
             let _ = stream.socket().set_nodelay(true);
             let mut exchange =
                 Exchange { stream: &stream, deadline, received: Vec::new(), scratch: &mut scratch };
-            let found = match task {
+            let outcome = match task {
                 // A rejected peer may read the reason; its response is ignored.
                 Task::Accept { port, members } => self
                     .security
@@ -286,11 +294,11 @@ impl Prover {
                     self.security.call(&mut exchange, &errand).map(|()| Admitted::default())
                 }
             };
-            let found = found.map(|peer| (peer, exchange.received));
+            let outcome = outcome.map(|peer| (peer, exchange.received));
             // From here on the connection ends when the pipeline drops it.
             drop(stream);
             self.unfinished.fetch_sub(1, SeqCst);
-            if self.findings.send((id, found)).is_ok() {
+            if self.reports.send((id, outcome)).is_ok() {
                 self.waker.wake();
             }
         }

@@ -1,7 +1,7 @@
 //! Connections to the quorum port that have not sent anything yet.
 //!
-//! A learner speaks first, and a [probe](super::probes) closes without a packet. So a connection becomes a link only with its first
-//! byte, and `zab` never sees a probe.
+//! A learner sends the first packet, and a [probe](super::probes) closes without a packet. So a connection
+//! becomes a link only with its first byte, and `zab` never sees a probe.
 
 use super::{
     authentication::Opened,
@@ -50,7 +50,7 @@ impl QuorumCallers {
     }
 
     /// Closes the connections that have been silent for too long.
-    pub(super) fn tend(&mut self, context: &mut LinkContext) {
+    pub(super) fn advance(&mut self, context: &mut LinkContext) {
         let now = context.now;
         for (token, Caller { opened, .. }) in self.0.extract_if(.., |_, caller| now >= caller.deadline) {
             log::debug!("{} connected to the quorum port and sent nothing", opened.address);

@@ -1,5 +1,5 @@
-//! The state shared by all parts of the links: the epoll instance with the owner of each token, the time of this
-//! turn, settings, name lookups and authentication.
+//! The state that all sockets between servers share: the epoll instance, the settings, name lookups,
+//! authentication and the pending events. It lives on the pipeline's thread.
 
 use super::{
     authentication::PeerAuthenticator,
@@ -15,14 +15,14 @@ use zkfast_config::limits;
 use zkfast_wire::ServerId;
 use zkfast_zab::{Event, LinkId};
 
-/// The owner of a ready descriptor.
+/// The part of the links that handles a descriptor when epoll reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SocketOwner {
-    /// The bell of the pipeline.
-    Bell,
-    /// A thread has something for the links.
+    /// The eventfd by which other threads, such as client cores, wake the pipeline.
+    Doorbell,
+    /// The eventfd by which the links' own helper threads report a result.
     Waker,
-    /// A listening socket, by its place in the list.
+    /// A listening socket, by its index in `Links::listeners`.
     Listener(usize),
     /// An incoming election connection that has not sent its server id yet.
     Caller,
@@ -39,10 +39,13 @@ pub(super) enum SocketOwner {
 pub(super) struct LinkContext {
     pub(super) options: LinkOptions,
     pub(super) poller: Poller,
-    places: BTreeMap<Token, SocketOwner>,
+    /// The owner of each registered descriptor.
+    owners: BTreeMap<Token, SocketOwner>,
     pub(super) lookups: Lookups,
     pub(super) authenticator: PeerAuthenticator,
-    pub(super) threads: Everywhere,
+    /// The CPU affinity for helper threads. It is saved before the pipeline is pinned, so that they do not
+    /// inherit its single CPU.
+    pub(super) helper_cpus: Everywhere,
     pub(super) waker: Waker,
     /// When this turn began.
     pub(super) now: Instant,
@@ -51,7 +54,7 @@ pub(super) struct LinkContext {
     pub(super) is_reachable: bool,
     /// The events for the next `receive`, oldest first.
     pub(super) events: Vec<Event>,
-    /// Where sockets are read into.
+    /// The read buffer that all sockets share.
     pub(super) scratch: Vec<u8>,
 }
 
@@ -59,15 +62,15 @@ impl LinkContext {
     pub(super) fn new(options: LinkOptions) -> io::Result<Self> {
         let mut poller = Poller::new()?;
         let waker = Waker::new()?;
-        let token = poller.add(waker.event(), EventFlags::IN)?;
-        let threads = Everywhere::like_this_thread();
+        let token = poller.add(&waker.event, EventFlags::IN)?;
+        let helper_cpus = Everywhere::like_this_thread();
         Ok(Self {
-            authenticator: PeerAuthenticator::new(Arc::clone(&options.security), threads, waker.clone()),
-            lookups: Lookups::new(options.names.clone(), threads, waker.clone()),
+            authenticator: PeerAuthenticator::new(Arc::clone(&options.security), helper_cpus, waker.clone()),
+            lookups: Lookups::new(options.names.clone(), helper_cpus, waker.clone()),
             options,
             poller,
-            places: BTreeMap::from([(token, SocketOwner::Waker)]),
-            threads,
+            owners: BTreeMap::from([(token, SocketOwner::Waker)]),
+            helper_cpus,
             waker,
             now: Instant::now(),
             is_reachable: false,
@@ -77,25 +80,25 @@ impl LinkContext {
     }
 
     /// Registers a descriptor: a connection attempt until it is writable, any other for reading.
-    pub(super) fn watch(&mut self, fd: impl AsFd, place: SocketOwner) -> io::Result<Token> {
-        let flags = match place {
+    pub(super) fn watch(&mut self, fd: impl AsFd, owner: SocketOwner) -> io::Result<Token> {
+        let flags = match owner {
             SocketOwner::Dial(_) => EventFlags::OUT,
-            // Each write is reported once, so that nobody has to read it.
-            SocketOwner::Bell => EventFlags::IN | EventFlags::ET,
+            // Edge-triggered: each write is reported once, so the eventfd need not be read.
+            SocketOwner::Doorbell => EventFlags::IN | EventFlags::ET,
             _ => EventFlags::IN,
         };
         let token = self.poller.add(fd, flags)?;
-        self.places.insert(token, place);
+        self.owners.insert(token, owner);
         Ok(token)
     }
 
     pub(super) fn unwatch(&mut self, fd: impl AsFd, token: Token) {
         self.poller.remove(fd);
-        self.places.remove(&token);
+        self.owners.remove(&token);
     }
 
     /// The token's owner; `None` if its descriptor was closed meanwhile.
-    pub(super) fn place(&self, token: Token) -> Option<SocketOwner> {
-        self.places.get(&token).copied()
+    pub(super) fn owner_of(&self, token: Token) -> Option<SocketOwner> {
+        self.owners.get(&token).copied()
     }
 }

@@ -8,7 +8,7 @@
 use super::{
     authentication::{CallOutcome, HandshakeId, Opened},
     context::{LinkContext, SocketOwner},
-    names::{Found, in_zone},
+    names::{LookupResult, in_zone},
     poller::Token,
     purpose::DialOwner,
 };
@@ -22,7 +22,8 @@ use std::{
 use zkfast_config::{ensemble::HostPort, limits};
 use zkfast_tls::quorum::security::Errand;
 
-/// How long a silent address keeps the next one waiting (RFC 8305, "Connection Attempt Delay").
+/// The delay before the next address is tried while one does not respond (RFC 8305, "Connection Attempt
+/// Delay").
 const STAGGER: Duration = Duration::from_millis(200);
 
 /// How long a dial waits for the resolver before it tries the last good addresses.
@@ -42,12 +43,21 @@ pub(super) enum DialFailure {
     Deadline(Duration),
     /// The connection was established, but its handshake timed out.
     #[error("handshake and login did not end within {} ms", .0.as_millis())]
-    Unproven(Duration),
+    HandshakeTimeout(Duration),
     /// There is nothing to dial.
     #[error("no address is known")]
     NoAddress,
 }
 
+/// An input for a dial in progress.
+pub(super) enum DialEvent {
+    /// The connect of this socket has ended.
+    Ready(Token),
+    /// The security handshake has ended.
+    Handshake(CallOutcome),
+}
+
+/// A non-blocking connect to one address.
 struct Attempt {
     socket: Socket,
     token: Token,
@@ -56,6 +66,7 @@ struct Attempt {
     is_repeat: bool,
 }
 
+/// One attempt to connect to a server.
 pub(super) struct Dial {
     owner: DialOwner,
     limit: Duration,
@@ -64,17 +75,20 @@ pub(super) struct Dial {
     /// The last good addresses of the hosts that have not resolved, until they are used.
     fallbacks: Vec<(HostPort, Vec<IpAddr>)>,
     fallback_at: Instant,
+    /// The resolved addresses that have not been tried yet.
     candidates: VecDeque<SocketAddr>,
     attempts: Vec<Attempt>,
+    /// When the next address may be tried.
     next_at: Option<Instant>,
     failure: Option<DialFailure>,
+    /// The input of the security handshake: the expected hosts, and any greeting.
     errand: Errand,
     /// The handshake that a thread is running on an established connection. No other address is tried meanwhile.
-    proof: Option<HandshakeId>,
+    handshake: Option<HandshakeId>,
 }
 
 impl Dial {
-    /// Begins to reach the server that listens at one of `hosts`. The caller asks for its [`progress`](Self::progress) next.
+    /// Begins to reach the server that listens at one of `hosts`. Call [`progress`](Self::progress) next.
     pub(super) fn start(
         owner: DialOwner,
         hosts: Vec<HostPort>,
@@ -97,11 +111,11 @@ impl Dial {
             next_at: None,
             failure: None,
             errand,
-            proof: None,
+            handshake: None,
         };
         for host in hosts {
             dial.fallbacks.extend(context.lookups.last_good(&host.host).map(|last| (host.clone(), last)));
-            match context.lookups.ask(&host.host) {
+            match context.lookups.resolve(&host.host) {
                 Some(found) => dial.take_addresses(&host, found),
                 None => dial.unresolved.push(host),
             }
@@ -109,7 +123,7 @@ impl Dial {
         dial
     }
 
-    fn take_addresses(&mut self, host: &HostPort, found: Found) {
+    fn take_addresses(&mut self, host: &HostPort, found: LookupResult) {
         match found {
             Ok(addresses) => {
                 self.fallbacks.retain(|(other, _)| other != host);
@@ -126,7 +140,7 @@ impl Dial {
     }
 
     /// A lookup has ended, perhaps one that this dial waits for.
-    pub(super) fn name_found(&mut self, host: &str, found: &Found) {
+    pub(super) fn name_found(&mut self, host: &str, found: &LookupResult) {
         let these: Vec<_> = self.unresolved.extract_if(.., |wanted| wanted.host == host).collect();
         for wanted in these {
             self.take_addresses(&wanted, found.clone());
@@ -137,11 +151,26 @@ impl Dial {
     pub(super) fn next_deadline(&self) -> Instant {
         let stagger = self.next_at.filter(|_| !self.attempts.is_empty() || !self.candidates.is_empty());
         let fallback = (!self.fallbacks.is_empty()).then_some(self.fallback_at);
-        stagger.into_iter().chain(fallback).filter(|_| self.proof.is_none()).fold(self.deadline, Instant::min)
+        stagger
+            .into_iter()
+            .chain(fallback)
+            .filter(|_| self.handshake.is_none())
+            .fold(self.deadline, Instant::min)
     }
 
-    /// Handles an event on one of this dial's sockets. Returns the connection if it is established and needs no authentication.
-    pub(super) fn ready(&mut self, token: Token, context: &mut LinkContext) -> Option<Opened> {
+    /// Returns the connection once it is established and authenticated. After a failure the dial continues
+    /// with the next address.
+    pub(super) fn handle(&mut self, event: DialEvent, context: &mut LinkContext) -> Option<Opened> {
+        match event {
+            DialEvent::Ready(token) => self.ready(token, context),
+            DialEvent::Handshake(outcome) => {
+                self.handshake = None;
+                outcome.map_err(|(address, error)| self.fail(address, &error)).ok()
+            }
+        }
+    }
+
+    fn ready(&mut self, token: Token, context: &mut LinkContext) -> Option<Opened> {
         let index = self.attempts.iter().position(|attempt| attempt.token == token)?;
         let Attempt { socket, token, address, .. } = self.attempts.swap_remove(index);
         let outcome = match socket.take_error() {
@@ -150,12 +179,12 @@ impl Dial {
         };
         context.unwatch(&socket, token);
         match outcome {
-            // TCP can connect a port to itself where nobody listens on it.
-            Ok(()) if is_own_echo(&socket) => {
+            // If no process listens on a local port, TCP may connect a socket to itself.
+            Ok(()) if is_self_connected(&socket) => {
                 self.fail(address, &io::ErrorKind::ConnectionRefused.into());
             }
             Ok(()) if context.options.security.concerns_calls() => {
-                self.prove(Opened::new(socket.into(), address), context)
+                self.start_handshake(Opened::new(socket.into(), address), context)
             }
             Ok(()) => return Some(Opened::new(socket.into(), address)),
             Err(error) => {
@@ -169,7 +198,7 @@ impl Dial {
         None
     }
 
-    fn prove(&mut self, opened: Opened, context: &mut LinkContext) {
+    fn start_handshake(&mut self, opened: Opened, context: &mut LinkContext) {
         // A greeting on a second connection would make the peer close the first.
         for attempt in self.attempts.drain(..) {
             context.unwatch(&attempt.socket, attempt.token);
@@ -179,30 +208,24 @@ impl Dial {
         }
         let address = opened.address;
         match context.authenticator.call(self.owner, opened, self.errand.clone(), self.deadline) {
-            Ok(proof) => self.proof = Some(proof),
+            Ok(handshake) => self.handshake = Some(handshake),
             Err(error) => self.fail(address, &error),
         }
-    }
-
-    /// Handles the handshake's result. After a failure the dial continues with the next address.
-    pub(super) fn proved(&mut self, outcome: CallOutcome) -> Option<Opened> {
-        self.proof = None;
-        outcome.map_err(|(address, error)| self.fail(address, &error)).ok()
     }
 
     /// Starts the connection attempts that are due.
     ///
     /// # Errors
-    /// When nothing is left to be tried: the dial is over.
+    /// When the deadline has passed, or every address has failed.
     pub(super) fn progress(&mut self, context: &mut LinkContext) -> Result<(), DialFailure> {
         if context.now >= self.deadline {
-            if self.proof.is_some() {
-                self.failure = Some(DialFailure::Unproven(self.limit));
+            if self.handshake.is_some() {
+                self.failure = Some(DialFailure::HandshakeTimeout(self.limit));
             }
             self.cancel(context);
             return Err(self.failure.take().unwrap_or(DialFailure::Deadline(self.limit)));
         }
-        if self.proof.is_some() {
+        if self.handshake.is_some() {
             return Ok(());
         }
         if self.unresolved.is_empty() || context.now >= self.fallback_at {
@@ -258,18 +281,18 @@ impl Dial {
         for attempt in self.attempts.drain(..) {
             context.unwatch(&attempt.socket, attempt.token);
         }
-        if let Some(proof) = self.proof.take() {
-            context.authenticator.cancel(proof);
+        if let Some(handshake) = self.handshake.take() {
+            context.authenticator.cancel(handshake);
         }
     }
 }
 
-/// The hosts alone.
+/// The host names of these addresses.
 pub(super) fn hosts_of(addresses: &[HostPort]) -> Vec<String> {
     addresses.iter().map(|address| address.host.clone()).collect()
 }
 
-fn is_own_echo(socket: &Socket) -> bool {
+fn is_self_connected(socket: &Socket) -> bool {
     match (socket.local_addr(), socket.peer_addr()) {
         (Ok(local), Ok(peer)) => local.as_socket() == peer.as_socket(),
         _ => false,

@@ -1,17 +1,17 @@
 //! Election connections (rows Q11-Q18; ZooKeeper's `QuorumCnxManager`): one for each pair of servers.
 //!
-//! The connection that survives was opened by the server with the larger id (Q13). So the server with the smaller
-//! id only knocks: it connects, sends its id, closes, and the other one dials back.
+//! The connection that survives was opened by the server with the larger id (Q13). So the server with the
+//! smaller id only *knocks*: it connects, sends its id and closes. The other server then dials back.
 //!
 //! At most one message is queued for each peer, the newest (Q16), because older votes are obsolete. Unlike in Apache, it is
 //! not resent on reconnect: the protocol is notified of the connection and sends its current vote, which replaces any queued
 //! message.
 
 use super::{
-    authentication::{CallOutcome, Opened},
+    authentication::Opened,
     context::{LinkContext, SocketOwner},
-    dial::{Dial, DialFailure, hosts_of, parse_address},
-    names::Found,
+    dial::{Dial, DialEvent, DialFailure, hosts_of, parse_address},
+    names::LookupResult,
     peer::{Opener, Peer, PeerState},
     poller::{Ready, Token},
     purpose::DialOwner,
@@ -35,7 +35,7 @@ use zkfast_zab::Event;
 
 /// A connection younger than this is not closed because its peer knocks: both have dialled at the same moment, and the
 /// knock is older than the connection. A peer that really lost it knocks again.
-const CROSSING: Duration = Duration::from_secs(1);
+const SIMULTANEOUS_DIAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// Bytes of the longest greeting.
 const GREETING_BYTES_MAX: usize = Greeting::HEAD_BYTES + Greeting::ADDRESS_BYTES_MAX;
@@ -51,7 +51,8 @@ pub(super) struct ElectionPort {
     peers: BTreeMap<ServerId, Peer>,
     callers: BTreeMap<Token, Caller>,
     /// Counter for observers that connected without a server id (Q14).
-    nameless: i64,
+    last_anonymous_id: i64,
+    /// The peers with something to write at the next flush.
     dirty: Vec<ServerId>,
     has_logged_own_id: bool,
     /// Whether this server announces that it accepts probes.
@@ -108,8 +109,8 @@ impl ElectionPort {
     /// Connects to a peer, unless there is a connection.
     pub(super) fn call(&mut self, id: ServerId, context: &mut LinkContext) {
         if let Some(peer) = self.peers.get_mut(&id) {
-            peer.hurry(context.now);
-            self.tend_peer(id, context);
+            peer.dial_soon(context.now);
+            self.advance_peer(id, context);
         }
     }
 
@@ -121,7 +122,7 @@ impl ElectionPort {
             && let Some(oldest) = self.callers.keys().next().copied()
         {
             self.troubles.refused += 1;
-            self.hang_up(oldest, context);
+            self.close_caller(oldest, context);
         }
         match context.watch(&opened.stream, SocketOwner::Caller) {
             Ok(token) => {
@@ -135,7 +136,7 @@ impl ElectionPort {
         }
     }
 
-    fn hang_up(&mut self, token: Token, context: &mut LinkContext) {
+    fn close_caller(&mut self, token: Token, context: &mut LinkContext) {
         if let Some(caller) = self.callers.remove(&token) {
             context.unwatch(&caller.opened.stream, token);
         }
@@ -146,13 +147,13 @@ impl ElectionPort {
         let read = match (&*caller.stream).read(&mut context.scratch[..GREETING_BYTES_MAX]) {
             Ok(0) => {
                 log::debug!("{} connected to the election port and sent nothing", caller.address);
-                return self.hang_up(token, context);
+                return self.close_caller(token, context);
             }
             Ok(read) => read,
             Err(error) if is_transient(&error) => return,
             Err(error) => {
                 log::debug!("{} called on the election port: {error}", caller.address);
-                return self.hang_up(token, context);
+                return self.close_caller(token, context);
             }
         };
         caller.received.extend_from_slice(&context.scratch[..read]);
@@ -167,18 +168,19 @@ impl ElectionPort {
             Err(error) => {
                 self.troubles.garbage += 1;
                 log::warn!("{} on the election port is not a ZooKeeper server: {error}", caller.address);
-                self.hang_up(token, context);
+                self.close_caller(token, context);
             }
         }
     }
 
-    /// Row Q13.
+    /// Handles a caller's greeting: keeps the connection if the caller has the larger id, and otherwise dials
+    /// back (row Q13).
     pub(super) fn greeted(&mut self, greeting: &Greeting, caller: Opened, context: &mut LinkContext) {
         caller.log_login();
         let me = context.options.me;
         let id = greeting.server.unwrap_or_else(|| {
-            self.nameless -= 1;
-            ServerId(self.nameless)
+            self.last_anonymous_id -= 1;
+            ServerId(self.last_anonymous_id)
         });
         if id == me {
             if !std::mem::replace(&mut self.has_logged_own_id, true) {
@@ -200,7 +202,7 @@ impl ElectionPort {
             return self.adopt(id, caller, Opener::Peer, Vec::new(), context);
         }
         drop(caller);
-        if peer.is_up_for(context.now).is_some_and(|age| age < CROSSING) {
+        if peer.connection_age(context.now).is_some_and(|age| age < SIMULTANEOUS_DIAL_WINDOW) {
             // That connection may be a proxy's, from just before the peer started, and about to end.
             return peer.reset_backoff();
         }
@@ -213,7 +215,7 @@ impl ElectionPort {
 
     // Connections
 
-    /// Adopts an established connection as the one to keep for this peer.
+    /// Makes an established connection the one to keep for this peer. `first` is sent before any vote.
     fn adopt(
         &mut self,
         id: ServerId,
@@ -232,7 +234,7 @@ impl ElectionPort {
             }
         };
         // The peer may have a new address, which a later dial needs even if the resolver fails by then.
-        peer.configured.iter().for_each(|address| _ = context.lookups.ask(&address.host));
+        peer.configured.iter().for_each(|address| _ = context.lookups.resolve(&address.host));
         peer.connect(opened, token, opener, first, context);
         context.events.push(Event::PeerUp { peer: id });
         self.mark_dirty(id);
@@ -243,7 +245,7 @@ impl ElectionPort {
         if ready.writable {
             self.mark_dirty(id);
         }
-        let Some(peer) = self.peers.get_mut(&id).filter(|peer| ready.readable && peer.holds(ready.token))
+        let Some(peer) = self.peers.get_mut(&id).filter(|peer| ready.readable && peer.has_token(ready.token))
         else {
             return;
         };
@@ -259,6 +261,7 @@ impl ElectionPort {
         }
     }
 
+    /// Decodes received bytes into notifications.
     fn feed(&mut self, id: ServerId, read: &[u8], context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let mut messages = Vec::new();
@@ -323,37 +326,31 @@ impl ElectionPort {
 
     // Dials
 
-    pub(super) fn dial_ready(&mut self, id: ServerId, ready: Ready, context: &mut LinkContext) {
+    pub(super) fn dial_event(&mut self, id: ServerId, event: DialEvent, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if let Some(opened) = peer.dial.as_mut().and_then(|dial| dial.ready(ready.token, context)) {
-            self.opened(id, opened, own_greeting(context), context);
+        let has_greeted = matches!(event, DialEvent::Handshake(_));
+        if let Some(opened) = peer.dial.as_mut().and_then(|dial| dial.handle(event, context)) {
+            self.opened(id, opened, if has_greeted { Vec::new() } else { own_greeting(context) }, context);
         }
     }
 
-    pub(super) fn dial_proved(&mut self, id: ServerId, outcome: CallOutcome, context: &mut LinkContext) {
-        let dial = self.peers.get_mut(&id).and_then(|peer| peer.dial.as_mut());
-        if let Some(opened) = dial.and_then(|dial| dial.proved(outcome)) {
-            self.opened(id, opened, Vec::new(), context);
-        }
-    }
-
-    pub(super) fn name_found(&mut self, host: &str, found: &Found) {
+    pub(super) fn name_found(&mut self, host: &str, found: &LookupResult) {
         for dial in self.peers.values_mut().filter_map(|peer| peer.dial.as_mut()) {
             dial.name_found(host, found);
         }
     }
 
     /// Advances dials, starts those that are due, and closes incoming connections that sent no greeting in time.
-    pub(super) fn tend(&mut self, context: &mut LinkContext) {
+    pub(super) fn advance(&mut self, context: &mut LinkContext) {
         let (now, may_call) = (context.now, context.is_reachable);
         let due: Vec<ServerId> = self
             .peers
             .values()
-            .filter(|peer| peer.needs_tending(now, may_call))
+            .filter(|peer| peer.needs_advance(now, may_call))
             .map(|peer| peer.id)
             .collect();
         for id in due {
-            self.tend_peer(id, context);
+            self.advance_peer(id, context);
         }
         for (token, caller) in self.callers.extract_if(.., |_, caller| now >= caller.deadline) {
             self.troubles.silent += 1;
@@ -361,7 +358,7 @@ impl ElectionPort {
         }
     }
 
-    fn tend_peer(&mut self, id: ServerId, context: &mut LinkContext) {
+    fn advance_peer(&mut self, id: ServerId, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if peer.dial.is_none() {
             if !context.is_reachable || !peer.is_dial_due(context.now) {
@@ -432,7 +429,7 @@ fn election_address(address: &PeerAddress) -> HostPort {
     HostPort { host: address.host.clone(), port: address.election_port }
 }
 
-/// Row Q11. All of it in one write: Apache reads it with one read.
+/// This server's greeting (row Q11). It must be sent in one write, because Apache reads it with one read.
 fn own_greeting(context: &LinkContext) -> Vec<u8> {
     let me = context.options.me;
     let addresses =

@@ -1,8 +1,8 @@
 //! Decodes packets from the bytes of a learner link. The stream has no frames (row J7): a packet ends where its fields end.
 //!
-//! An idle link holds no buffer: sockets are read into memory that all links share, and only a packet that is not whole
-//! yet is kept. That buffer is bounded by the largest packet allowed, which is small for a learner that is not served
-//! yet.
+//! An idle link holds no buffer: sockets are read into memory that all links share, and only a packet that is
+//! not whole yet is kept. That buffer is bounded by the largest packet allowed, which is small until the
+//! learner has been sent UPTODATE.
 
 use bytes::{Buf, Bytes};
 use std::{io, net::TcpStream};
@@ -12,18 +12,20 @@ use zkfast_wire::{
     quorum::{Batch, Direction, HEAD_BYTES, TAIL},
 };
 
-/// Bytes of a packet's identities, above its data: a connection has a handful.
+/// The limit on a packet's identities, in addition to its data. A client has only a few.
 const IDENTITIES_BYTES_MAX: usize = 64 << 10;
 
-/// Bytes of the data, and of the identities, of a packet to a leader until it serves the learner: FOLLOWERINFO or
-/// OBSERVERINFO has 20, ACKEPOCH 4, ACK none. Any peer that reaches the port may say that it is a learner.
+/// The limit on the data, and on the identities, of a learner's packet before UPTODATE. FOLLOWERINFO and
+/// OBSERVERINFO have 20 bytes, ACKEPOCH 4, and ACK none. Anyone who reaches the port can claim to be a
+/// learner.
 const JOINING_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Debug)]
 pub(super) struct Inbox {
     direction: Direction,
     data_bytes_max: usize,
-    /// The other side leads, or is a learner that was sent UPTODATE. Requests and touched sessions come only then.
+    /// Whether full-size packets are allowed: the remote server leads, or is a learner that was sent
+    /// UPTODATE. Only such a learner sends requests and session touches.
     is_served: bool,
     /// Whether consecutive packets of one type are returned as a batch.
     batches: bool,
@@ -84,7 +86,7 @@ impl Inbox {
     pub(super) fn read_in_place(&mut self, socket: &TcpStream) -> io::Result<usize> {
         let available = rustix::io::ioctl_fionread(socket)? as usize;
         // Space for all of a long packet, which would otherwise be copied each time that the buffer grows.
-        let missing = self.least_bytes().saturating_sub(self.rest.len());
+        let missing = self.packet_bytes_min().saturating_sub(self.rest.len());
         self.rest.reserve(available.clamp(1, limits::LINK_READ_BYTES).max(missing));
         Ok(rustix::io::read(socket, rustix::buffer::spare_capacity(&mut self.rest))?)
     }
@@ -98,7 +100,7 @@ impl Inbox {
     ) -> Result<Option<Bytes>, Garbage> {
         self.rest.extend_from_slice(read);
         // Decoding looks at whole buffers, so a long packet is decoded once, when it is there, not at each read.
-        if self.rest.len() < self.least_bytes() {
+        if self.rest.len() < self.packet_bytes_min() {
             return self.check_length();
         }
         let mut chunk = Bytes::from(std::mem::take(&mut self.rest));
@@ -124,7 +126,7 @@ impl Inbox {
     }
 
     /// The minimum size of the partly buffered packet, in bytes.
-    fn least_bytes(&self) -> usize {
+    fn packet_bytes_min(&self) -> usize {
         let Some(length) = self.rest.get(HEAD_BYTES - 4..HEAD_BYTES) else {
             return HEAD_BYTES;
         };
@@ -158,7 +160,7 @@ mod tests {
         quorum::{ForwardedRequest, LearnerInfo},
     };
 
-    /// Danger: a peer that reaches the port, and says that it is a learner, has this server keep 16 MiB for each connection.
+    /// Danger: a peer that only claims to be a learner makes this server buffer 16 MiB for each connection.
     #[test]
     fn large_packet_from_unserved_learner_is_not_buffered() {
         let info = LearnerInfo {
@@ -187,10 +189,10 @@ mod tests {
         };
         let (short, long) = (request(JOINING_BYTES_MAX - 16), request(JOINING_BYTES_MAX - 15));
 
-        for said in [&[][..], &joining] {
+        for received_before in [&[][..], &joining] {
             let joined = || {
                 let mut inbox = Inbox::new(Direction::ToLeader, 1 << 20, true);
-                assert!(inbox.feed(said, |_| true).is_ok() && inbox.kept_bytes() == 0);
+                assert!(inbox.feed(received_before, |_| true).is_ok() && inbox.kept_bytes() == 0);
                 inbox
             };
             let mut inbox = joined();

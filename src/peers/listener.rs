@@ -1,13 +1,15 @@
-//! Listening sockets of the election port and the quorum port, and what happens where a port is taken (row Q17).
+//! Listening sockets of the election port and the quorum port, and the retries while a port is in use (row
+//! Q17).
 //!
-//! Both are bound as soon as the links are opened: a learner that elected this server before this server knows it waits on an
-//! open link (`zab` parks it) instead of being refused. Apache binds its quorum port when it leads. While the quorum port is
-//! taken the election port refuses connections: otherwise this server could be elected while no learner can reach it.
+//! Both are bound as soon as the links are opened: a learner may finish the election before its leader does,
+//! and then waits on an open link instead of being refused. Apache binds its quorum port when it leads. While
+//! another process has the quorum port, the election port refuses connections: otherwise this server could be
+//! elected while no learner can reach it.
 
 use super::{
     LinkError,
     context::{LinkContext, SocketOwner},
-    names::{Found, in_zone},
+    names::{LookupResult, in_zone},
     poller::Token,
 };
 use socket2::{Domain, Protocol, Socket, Type};
@@ -19,13 +21,13 @@ use std::{
 use zkfast_config::{ensemble::HostPort, limits};
 use zkfast_tls::quorum::port::Port;
 
-/// Between two tries to bind a port, as in Apache.
+/// The interval between attempts to bind a port, as in Apache.
 const BIND_RETRY: Duration = Duration::from_secs(1);
 
 /// How long the start waits for the lookup of this server's own name; after that it goes on without.
 const OWN_NAME_LIMIT: Duration = Duration::from_secs(5);
 
-/// Between two log lines about an own name that still does not resolve.
+/// The interval between warnings while this server's own name does not resolve.
 const NAME_REMINDER: Duration = Duration::from_secs(60);
 
 /// How long accepting pauses when the system is out of file descriptors.
@@ -34,11 +36,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 enum State {
     /// Bound but refusing connections: the state of an election port until the quorum port is bound too.
     Reserved(Socket),
-    /// Accepting is paused after it has failed for lack of file descriptors.
+    /// Accepting connections. `paused_until` is set after an accept has failed for lack of file descriptors.
     Listening { socket: TcpListener, token: Token, paused_until: Option<Instant> },
-    /// Another try is due.
+    /// Not bound. The next attempt is at this time.
     Waiting(Instant),
-    /// Its own name is being looked up.
+    /// Not bound. This server's host name is being resolved.
     LookingUp,
 }
 
@@ -49,13 +51,14 @@ pub(super) struct Listener {
     state: State,
     failures: u32,
     /// The last failure logged, so that it is not logged twice.
-    last_complaint: String,
+    last_logged_error: String,
     /// When to log again that this server's host name does not resolve.
     remind_at: Option<Instant>,
 }
 
 impl Listener {
-    /// A port that is bound when it is [tended](Self::tend), without waiting for a lookup.
+    /// Creates a listener that the next [`advance`](Self::advance) binds, so that the caller waits for no
+    /// lookup.
     pub(super) fn new(index: usize, port: Port, address: HostPort, context: &LinkContext) -> Self {
         Self {
             port,
@@ -63,12 +66,12 @@ impl Listener {
             address,
             state: State::Waiting(context.now),
             failures: 0,
-            last_complaint: String::new(),
+            last_logged_error: String::new(),
             remind_at: None,
         }
     }
 
-    /// Binds a port, or begins to try.
+    /// Binds a port, or schedules a retry.
     ///
     /// # Errors
     /// If binding fails and only one attempt is allowed.
@@ -82,7 +85,7 @@ impl Listener {
         let found = if context.options.listen_on_all {
             Ok(vec![Ipv6Addr::UNSPECIFIED.into()])
         } else {
-            context.lookups.ask_and_wait(&listener.address.host, OWN_NAME_LIMIT)
+            context.lookups.resolve_and_wait(&listener.address.host, OWN_NAME_LIMIT)
         };
         listener.bind(&found, context)?;
         Ok(listener)
@@ -96,7 +99,7 @@ impl Listener {
         matches!(self.state, State::Reserved(_) | State::Listening { .. })
     }
 
-    /// When to look again.
+    /// When [`advance`](Self::advance) must be called next.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         match self.state {
             State::Waiting(at) => Some(at),
@@ -105,8 +108,8 @@ impl Listener {
         }
     }
 
-    /// Tries again where that is due.
-    pub(super) fn tend(&mut self, context: &mut LinkContext) -> Result<(), LinkError> {
+    /// Retries binding or accepting, if that is due.
+    pub(super) fn advance(&mut self, context: &mut LinkContext) -> Result<(), LinkError> {
         if self.next_deadline().is_none_or(|at| context.now < at) {
             return Ok(());
         }
@@ -118,7 +121,7 @@ impl Listener {
         if context.options.listen_on_all {
             return self.bind(&Ok(vec![Ipv6Addr::UNSPECIFIED.into()]), context);
         }
-        match context.lookups.ask(&self.address.host) {
+        match context.lookups.resolve(&self.address.host) {
             Some(found) => self.bind(&found, context),
             None => {
                 self.state = State::LookingUp;
@@ -131,7 +134,7 @@ impl Listener {
     pub(super) fn name_found(
         &mut self,
         host: &str,
-        found: &Found,
+        found: &LookupResult,
         context: &mut LinkContext,
     ) -> Result<(), LinkError> {
         if matches!(self.state, State::LookingUp) && self.address.host == host {
@@ -140,7 +143,7 @@ impl Listener {
         Ok(())
     }
 
-    fn bind(&mut self, found: &Found, context: &mut LinkContext) -> Result<(), LinkError> {
+    fn bind(&mut self, found: &LookupResult, context: &mut LinkContext) -> Result<(), LinkError> {
         let addresses = match found {
             Ok(addresses) => addresses,
             // Nothing can be bound yet. The DNS record of this server may be created later.
@@ -155,7 +158,7 @@ impl Listener {
                 self.state = State::Reserved(socket);
                 match self.port {
                     Port::Election => Ok(()),
-                    Port::Quorum | Port::Observers => self.open_up(context),
+                    Port::Quorum | Port::Observers => self.start_listening(context),
                 }
             }
             Err(reason) => self.bind_failed(reason, context),
@@ -166,8 +169,8 @@ impl Listener {
     /// server may be elected.
     ///
     /// # Errors
-    /// If somebody else listens there meanwhile, and it was the last try.
-    pub(super) fn open_up(&mut self, context: &mut LinkContext) -> Result<(), LinkError> {
+    /// If another process listens on the port by now, and no retry is left.
+    pub(super) fn start_listening(&mut self, context: &mut LinkContext) -> Result<(), LinkError> {
         let socket = match std::mem::replace(&mut self.state, State::LookingUp) {
             State::Reserved(socket) => socket,
             other => {
@@ -185,7 +188,7 @@ impl Listener {
                 log::info!("listening on {at} for {}", self.port.purpose());
                 self.state = State::Listening { socket, token, paused_until: None };
                 self.failures = 0;
-                self.last_complaint.clear();
+                self.last_logged_error.clear();
                 self.remind_at = None;
                 Ok(())
             }
@@ -196,14 +199,14 @@ impl Listener {
     fn bind_failed(&mut self, reason: String, context: &LinkContext) -> Result<(), LinkError> {
         if self.port == Port::Observers {
             // Not fatal: the ensemble needs this server as a voter more than observers need it as an observer master.
-            if self.last_complaint != reason {
+            if self.last_logged_error != reason {
                 log::warn!(
                     "cannot listen on {} for observers: {reason}; trying every second. Until then they learn from other servers. Give \
                      each voter an address of its own, or choose another observerMasterPort",
                     self.address
                 );
             }
-            (self.last_complaint, self.state) = (reason, State::Waiting(context.now + BIND_RETRY));
+            (self.last_logged_error, self.state) = (reason, State::Waiting(context.now + BIND_RETRY));
             return Ok(());
         }
         self.failures += 1;
@@ -218,13 +221,13 @@ impl Listener {
                 reason,
             });
         }
-        if self.last_complaint != reason {
+        if self.last_logged_error != reason {
             let (address, purpose) = (&self.address, self.port.purpose());
             log::warn!(
                 "cannot listen on {address} for {purpose} yet: {reason}; trying every second. Until then this server takes \
                  no part in elections. Free the port, or correct this server's line"
             );
-            self.last_complaint = reason;
+            self.last_logged_error = reason;
         }
         self.state = State::Waiting(context.now + BIND_RETRY);
         Ok(())
@@ -261,7 +264,7 @@ impl Listener {
         for _ in 0..limits::LINK_ACCEPTS_PER_TURN {
             match socket.accept() {
                 Ok((stream, address)) => {
-                    self.last_complaint.clear();
+                    self.last_logged_error.clear();
                     take(stream, address);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
@@ -273,10 +276,10 @@ impl Listener {
                     ) => {}
                 // Out of descriptors or memory: pending connections are accepted once resources are available.
                 Err(error) => {
-                    let words = error.to_string();
-                    if self.last_complaint != words {
+                    let message = error.to_string();
+                    if self.last_logged_error != message {
                         log::error!("cannot accept {} on {}: {error}", self.port.purpose(), self.address);
-                        self.last_complaint = words;
+                        self.last_logged_error = message;
                     }
                     // A listener with connections in its backlog stays "ready": without a pause this would be reported
                     // without end.
@@ -295,15 +298,16 @@ impl Listener {
     }
 }
 
-/// A wildcard listens on every address of both families, as Java does, or of IPv4 where there is no other.
+/// Binds a socket without listening. As in Java, a wildcard address covers IPv6 and IPv4, or only IPv4 on a
+/// host without IPv6.
 fn reserve(address: SocketAddr) -> io::Result<Socket> {
     let port = address.port();
     if !address.ip().is_unspecified() {
         return bound(address);
     }
     bound((Ipv6Addr::UNSPECIFIED, port).into()).or_else(|error| {
-        let refused = error.kind() == io::ErrorKind::AddrInUse;
-        if refused { Err(error) } else { bound((Ipv4Addr::UNSPECIFIED, port).into()) }
+        let is_in_use = error.kind() == io::ErrorKind::AddrInUse;
+        if is_in_use { Err(error) } else { bound((Ipv4Addr::UNSPECIFIED, port).into()) }
     })
 }
 

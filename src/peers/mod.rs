@@ -1,24 +1,28 @@
-//! The sockets between the servers of an ensemble, carrying Apache's own protocols: election connections (rows Q11-Q18)
-//! and learner connections (rows Q30-Q46). Lives on the pipeline core, which sleeps here.
+//! The sockets between the servers of an ensemble, carrying Apache's own protocols: election connections
+//! (rows Q11-Q18) and learner connections (rows Q30-Q46). They belong to the pipeline's thread, which sleeps
+//! in their epoll instance.
 //!
-//! A turn of the driver is: [`sleep`](PeerLinks::sleep), [`receive`](PeerLinks::receive), give the events to the protocol, carry
-//! its effects out ([`send`](PeerLinks::send), [`notify`](PeerLinks::notify), ...), [`flush`](PeerLinks::flush). Nothing here
-//! waits for another server, for a name or for a file: sockets do not block, names are looked up and files are read by threads of
-//! their own, and everything that takes time has a deadline.
+//! A turn of the pipeline is: [`sleep`](PeerLinks::sleep), [`receive`](PeerLinks::receive), give the events
+//! to the protocol, carry its effects out ([`send`](PeerLinks::send), [`notify`](PeerLinks::notify), ...),
+//! [`flush`](PeerLinks::flush). Nothing here waits for another server, for a name or for a file: sockets do
+//! not block, names are looked up and files are read by threads of their own, and everything that takes time
+//! has a deadline.
 //!
-//! Each queue is bounded: a learner that does not read is closed when too much waits for it ([`limits`]); an election
-//! connection holds one message. Input from peers is never trusted: an oversized or malformed packet closes its link.
+//! Each queue is bounded: a learner's link is closed when its send queue is too long ([`limits`]); an
+//! election connection holds one message. Input from peers is never trusted: an oversized or malformed packet
+//! closes its link.
 //!
-//! ```text
-//! mod        Links: the face to the pipeline     election, peer   votes: who keeps the connection, the newest message
-//! peer_links what the pipeline sees of them
-//! context    what all parts stand on             quorum            learners: packets, snapshots, transfers
-//! poller     one epoll, and its wake-up          inbox, outbox    bytes to packets; what waits to be sent
-//! listener   the two ports                       stream, snapshot    what threads read for a learner, and from a leader
-//! dial       reaching a server                   names, threads   lookups, and where threads run
-//! probes     whether a voter could lead          callers           on the quorum port, before their first byte
-//! authentication   threads that run `zkfast_tls::quorum` on new connections
-//! ```
+//! | module | job |
+//! |---|---|
+//! | `peer_links` | the pipeline's interface, which [`Links`] implements |
+//! | `context`, `options`, `poller` | the shared state, the settings, and epoll |
+//! | `listener`, `callers` | listening sockets, and quorum connections before their first byte |
+//! | `dial`, `purpose`, `names` | outgoing connections, and DNS lookups |
+//! | `authentication` | the threads that run TLS and SASL handshakes |
+//! | `election`, `peer` | election connections |
+//! | `quorum`, `inbox`, `outbox` | learner connections, their decoding and their send queues |
+//! | `stream`, `snapshot` | sending history and snapshots, and receiving snapshots |
+//! | `probes` | tests whether the other voters' quorum ports are reachable |
 //!
 //! [`limits`]: zkfast_config::limits
 
@@ -50,10 +54,11 @@ pub use snapshot::{FailedSnapshots, SnapshotEnd, SnapshotReader};
 pub use stream::Source;
 
 use crate::metrics::{LinkMetrics, MetricsRegistry, links::LinksMetrics, snapshot::LearnerStatus};
-use authentication::{Opened, Proved};
+use authentication::{FinishedHandshake, Opened};
 use bytes::Bytes;
 use callers::QuorumCallers;
 use context::{LinkContext, SocketOwner};
+use dial::DialEvent;
 use election::ElectionPort;
 use listener::Listener;
 use probes::Prober;
@@ -73,27 +78,27 @@ use zkfast_zab::{Event, LinkId};
 
 /// A poll this soon after the previous one is skipped, but never twice in a row. It nearly always belongs to a turn that finds no
 /// more work, and such polls are half of all wait system calls. The following sleep ends at once if a socket is ready.
-const JUST_NOW: Duration = Duration::from_micros(50);
+const POLL_INTERVAL_MIN: Duration = Duration::from_micros(50);
 
-/// How long dials, listeners and lookups are deferred while only packets and the bell end the sleeps. Those are
-/// latency-sensitive; a later turn can do the deferred work.
-const UNTENDED: Duration = Duration::from_millis(1);
+/// How long dials, listeners and lookups are deferred while only packets and the doorbell end the sleeps.
+/// Those are latency-sensitive; a later turn can do the deferred work.
+const DEFERRAL_MAX: Duration = Duration::from_millis(1);
 
 /// Every connection between this server and the others.
 pub struct Links {
     context: LinkContext,
-    /// Watched for as long as it is open.
-    _bell: OwnedFd,
+    /// The eventfd by which other threads wake the pipeline. It stays in epoll for as long as it is open.
+    _doorbell: OwnedFd,
     listeners: Vec<Listener>,
     election: ElectionPort,
     quorum: QuorumPort,
     callers: QuorumCallers,
-    /// See [`Self::enable_probes`].
+    /// `None` unless probes are enabled.
     prober: Option<Prober>,
     /// The last poll was skipped.
     has_skipped: bool,
-    /// When [`Self::tend`] was called last.
-    tended: Instant,
+    /// When [`Self::advance`] was called last.
+    advanced_at: Instant,
     /// `observerMasterPort`.
     observer_port: Option<u16>,
     voters: Vec<ServerId>,
@@ -103,35 +108,36 @@ pub struct Links {
 }
 
 impl Links {
-    /// Binds the election port and the quorum port, and begins to accept. `bell` is an eventfd or a socket that is written to when
-    /// the pipeline is wanted. Each write ends a sleep; nothing is read from it.
+    /// Binds the election port and the quorum port, and begins to accept. `doorbell` is an eventfd or a
+    /// socket to which other threads write to wake the pipeline. Each write ends a sleep; nothing is read
+    /// from it.
     ///
-    /// The threads that the links start later may run where the calling thread may: open them before pinning it.
+    /// Helper threads get the CPU affinity that the calling thread has now, so call this before pinning it.
     ///
     /// # Errors
-    /// See [`LinkError`]. A port that is taken is tried again later, `bind_tries_max` times in all; an own name that does
-    /// not resolve is looked up again until it does.
-    pub fn open(options: LinkOptions, bell: impl AsFd) -> Result<Self, LinkError> {
+    /// If this server is no member, or a port cannot be bound. A port that is in use is tried
+    /// `bind_tries_max` times in all. This server's own name is looked up until it resolves.
+    pub fn open(options: LinkOptions, doorbell: impl AsFd) -> Result<Self, LinkError> {
         let me = options.me;
         let Some(own) = options.addresses.get(&me).cloned() else {
             return Err(LinkError::NotAMember(me));
         };
-        let bell = bell.as_fd().try_clone_to_owned().map_err(LinkError::Poll)?;
+        let doorbell = doorbell.as_fd().try_clone_to_owned().map_err(LinkError::Poll)?;
         let mut context = LinkContext::new(options).map_err(LinkError::Poll)?;
-        context.watch(&bell, SocketOwner::Bell).map_err(LinkError::Poll)?;
+        context.watch(&doorbell, SocketOwner::Doorbell).map_err(LinkError::Poll)?;
         let listeners = Self::listen(&own, &mut context)?;
         let mut election = ElectionPort::default();
         election.configure(&context);
         Ok(Self {
             context,
-            _bell: bell,
+            _doorbell: doorbell,
             listeners,
             election,
             quorum: QuorumPort::default(),
             callers: QuorumCallers::default(),
             prober: None,
             has_skipped: false,
-            tended: Instant::now(),
+            advanced_at: Instant::now(),
             observer_port: None,
             voters: Vec::new(),
             leads: false,
@@ -170,8 +176,9 @@ impl Links {
         self.listen_for_observers();
     }
 
-    /// A voter listens for observers. A leader leaves the port to its followers, one of which may be on the same host. Without any
-    /// it listens itself, because Apache's observers dial no other port. These listeners are the last of the list.
+    /// Opens or closes `observerMasterPort`. Voters listen on it, except for a leader with followers, one of
+    /// which may be on the same host. A leader without followers does listen, because Apache's observers dial
+    /// no other port. These listeners are the last of the list.
     fn listen_for_observers(&mut self) {
         let Some(port) = self.observer_port else { return };
         let has_followers = self.leads && self.voters.len() > 1;
@@ -194,7 +201,7 @@ impl Links {
     fn dial_at(&mut self, server: ServerId, observer_port: Option<u16>) {
         self.context.now = Instant::now();
         self.quorum.dial(server, observer_port, &mut self.context);
-        self.quorum.tend(&mut self.context);
+        self.quorum.advance(&mut self.context);
     }
 
     fn listen(own: &[PeerAddress], context: &mut LinkContext) -> Result<Vec<Listener>, LinkError> {
@@ -213,7 +220,7 @@ impl Links {
                 listeners.push(Listener::open(listeners.len(), port, host, context)?);
             }
         }
-        open_up(&mut listeners, context)?;
+        start_listening(&mut listeners, context)?;
         Ok(listeners)
     }
 
@@ -232,18 +239,18 @@ impl Links {
     /// Handles the descriptors that the last sleep found ready.
     fn handle_ready(&mut self) -> Result<(), LinkError> {
         self.context.now = Instant::now();
-        let mut is_awaited = !self.context.poller.ready.is_empty();
+        let mut has_only_urgent_work = !self.context.poller.ready.is_empty();
         for index in 0..self.context.poller.ready.len() {
             let ready = self.context.poller.ready[index];
-            let Some(place) = self.context.place(ready.token) else { continue };
-            is_awaited &= matches!(place, SocketOwner::Bell | SocketOwner::Link(_));
+            let Some(owner) = self.context.owner_of(ready.token) else { continue };
+            has_only_urgent_work &= matches!(owner, SocketOwner::Doorbell | SocketOwner::Link(_));
             let context = &mut self.context;
-            match place {
-                SocketOwner::Bell => {}
+            match owner {
+                SocketOwner::Doorbell => {}
                 SocketOwner::Waker => {
-                    context.waker.silence();
+                    context.waker.reset();
                     self.quorum.woken(context);
-                    self.take_proved();
+                    self.take_finished_handshakes();
                 }
                 SocketOwner::Listener(index) => self.accept(index),
                 SocketOwner::Caller => self.election.caller_ready(ready.token, context),
@@ -253,24 +260,20 @@ impl Links {
                     }
                 }
                 SocketOwner::Peer(id) => self.election.peer_ready(id, ready, context),
-                SocketOwner::Dial(DialOwner::Peer(id)) => self.election.dial_ready(id, ready, context),
-                SocketOwner::Dial(DialOwner::Learner) => self.quorum.dial_ready(ready, context),
-                SocketOwner::Dial(DialOwner::Probe(id)) => {
-                    self.prober.iter_mut().for_each(|prober| prober.dial_ready(id, ready.token, context));
-                }
+                SocketOwner::Dial(owner) => self.dial_event(owner, DialEvent::Ready(ready.token)),
                 SocketOwner::Link(id) => self.quorum.ready(id, ready, context),
             }
         }
         self.context.poller.ready.clear();
-        if is_awaited && self.context.now < self.tended + UNTENDED {
+        if has_only_urgent_work && self.context.now < self.advanced_at + DEFERRAL_MAX {
             return Ok(());
         }
-        self.tend()
+        self.advance()
     }
 
-    /// Goes on with lookups, dials and listeners.
-    fn tend(&mut self) -> Result<(), LinkError> {
-        self.tended = self.context.now;
+    /// Advances lookups, dials, probes and listeners.
+    fn advance(&mut self) -> Result<(), LinkError> {
+        self.advanced_at = self.context.now;
         for (host, found) in self.context.lookups.take_finished(|host| {
             self.context.options.addresses.values().flatten().any(|address| address.host == host)
         }) {
@@ -281,16 +284,16 @@ impl Links {
                 listener.name_found(&host, &found, &mut self.context)?;
             }
         }
-        self.election.tend(&mut self.context);
-        self.quorum.tend(&mut self.context);
-        self.callers.tend(&mut self.context);
+        self.election.advance(&mut self.context);
+        self.quorum.advance(&mut self.context);
+        self.callers.advance(&mut self.context);
         if let Some(prober) = &mut self.prober {
-            prober.tend(&self.voters, (&self.election, &self.quorum), &mut self.context);
+            prober.advance(&self.voters, (&self.election, &self.quorum), &mut self.context);
         }
         for listener in &mut self.listeners {
-            listener.tend(&mut self.context)?;
+            listener.advance(&mut self.context)?;
         }
-        open_up(&mut self.listeners, &mut self.context)?;
+        start_listening(&mut self.listeners, &mut self.context)?;
         self.notify_if_listening();
         Ok(())
     }
@@ -330,25 +333,32 @@ impl Links {
     }
 
     /// Passes connections whose handshakes have finished to their ports.
-    fn take_proved(&mut self) {
-        while let Some(proved) = self.context.authenticator.take_finished() {
+    fn take_finished_handshakes(&mut self) {
+        while let Some(finished) = self.context.authenticator.take_finished() {
             let context = &mut self.context;
-            match proved {
-                Proved::Voter(greeting, opened) => self.election.greeted(&greeting, opened, context),
-                Proved::Learner(port, opened) => self.take_learner(port, opened),
-                Proved::Call(DialOwner::Peer(id), outcome) => self.election.dial_proved(id, outcome, context),
-                Proved::Call(DialOwner::Learner, outcome) => self.quorum.dial_proved(outcome, context),
-                Proved::Call(DialOwner::Probe(id), outcome) => {
-                    if let Some(prober) = &mut self.prober {
-                        prober.dial_proved(id, outcome, context);
-                    }
+            match finished {
+                FinishedHandshake::Voter(greeting, opened) => {
+                    self.election.greeted(&greeting, opened, context)
+                }
+                FinishedHandshake::Learner(port, opened) => self.take_learner(port, opened),
+                FinishedHandshake::Call(owner, outcome) => {
+                    self.dial_event(owner, DialEvent::Handshake(outcome))
                 }
             }
         }
     }
 
-    /// Takes over another set of servers and addresses. Connections stay; listeners stay too, unless this server's own
-    /// addresses have changed.
+    fn dial_event(&mut self, owner: DialOwner, event: DialEvent) {
+        match (owner, &mut self.prober) {
+            (DialOwner::Peer(id), _) => self.election.dial_event(id, event, &mut self.context),
+            (DialOwner::Learner, _) => self.quorum.dial_event(event, &mut self.context),
+            (DialOwner::Probe(id), Some(prober)) => prober.dial_event(id, event, &mut self.context),
+            (DialOwner::Probe(_), None) => {}
+        }
+    }
+
+    /// Applies a new set of servers and addresses. Connections stay; listeners stay too, unless this server's
+    /// own addresses have changed.
     ///
     /// # Errors
     /// If this server is not in the set. New ports that cannot be bound are tried for ever.
@@ -357,10 +367,10 @@ impl Links {
         let Some(own) = addresses.get(&me).cloned() else {
             return Err(LinkError::NotAMember(me));
         };
-        let moved = self.context.options.addresses[&me] != own;
+        let has_new_addresses = self.context.options.addresses[&me] != own;
         self.context.options.addresses = addresses;
         self.election.configure(&self.context);
-        if moved {
+        if has_new_addresses {
             // A running server must not exit because of a mistaken reconfig: it can still receive the correction as a learner.
             self.context.options.bind_tries_max = 0;
             for listener in self.listeners.drain(..) {
@@ -392,7 +402,8 @@ impl PeerLinks for Links {
     }
 
     fn sleep(&mut self, limit: Duration) -> Result<(), LinkError> {
-        self.has_skipped = limit.is_zero() && !self.has_skipped && self.context.now.elapsed() < JUST_NOW;
+        self.has_skipped =
+            limit.is_zero() && !self.has_skipped && self.context.now.elapsed() < POLL_INTERVAL_MIN;
         if self.has_skipped {
             return Ok(());
         }
@@ -562,10 +573,10 @@ impl Drop for Links {
 }
 
 /// Starts accepting connections if both ports are bound.
-fn open_up(listeners: &mut [Listener], context: &mut LinkContext) -> Result<(), LinkError> {
+fn start_listening(listeners: &mut [Listener], context: &mut LinkContext) -> Result<(), LinkError> {
     if is_reachable(listeners) {
         for listener in listeners.iter_mut() {
-            listener.open_up(context)?;
+            listener.start_listening(context)?;
         }
     }
     context.is_reachable = is_reachable(listeners);

@@ -1,8 +1,8 @@
 //! Looks up host names, again for each dial (row Q18), on threads of their own: a resolver may hang for half a minute.
 //!
-//! One lookup per name runs at a time; a caller that asks meanwhile waits for the same answer. A name that does not resolve is
-//! an ordinary failure of a dial: in a cluster that is being started it is the rule. While the resolver fails or hangs, dials use
-//! the last addresses that it returned.
+//! One lookup per name runs at a time; other dials wait for the same result. A name that does not resolve is
+//! an ordinary failure of a dial: it is common while a cluster starts. While the resolver fails or hangs,
+//! dials use the last addresses that it returned.
 
 use super::poller::Waker;
 use crate::{metrics::mutex::locked, runtime::placement::Everywhere};
@@ -40,25 +40,26 @@ impl Names for SystemNames {
 }
 
 /// The result of a lookup.
-pub(super) type Found = Result<Vec<IpAddr>, String>;
+pub(super) type LookupResult = Result<Vec<IpAddr>, String>;
 
+/// The lookups in progress, and the last good addresses of each member.
 pub(super) struct Lookups {
     names: Arc<dyn Names>,
-    threads: Everywhere,
+    helper_cpus: Everywhere,
     waker: Waker,
     running: BTreeSet<String>,
     last_good: BTreeMap<String, Vec<IpAddr>>,
-    finished: Arc<Mutex<Vec<(String, Found)>>>,
+    finished: Arc<Mutex<Vec<(String, LookupResult)>>>,
 }
 
 impl Lookups {
-    pub(super) fn new(names: Arc<dyn Names>, threads: Everywhere, waker: Waker) -> Self {
+    pub(super) fn new(names: Arc<dyn Names>, helper_cpus: Everywhere, waker: Waker) -> Self {
         let (running, last_good, finished) = Default::default();
-        Self { names, threads, waker, running, last_good, finished }
+        Self { names, helper_cpus, waker, running, last_good, finished }
     }
 
     /// Starts a lookup. Returns `Some` if the result is immediate: the host is an IP address, or the lookup cannot be started.
-    pub(super) fn ask(&mut self, host: &str) -> Option<Found> {
+    pub(super) fn resolve(&mut self, host: &str) -> Option<LookupResult> {
         if let Ok(address) = host.parse() {
             return Some(Ok(vec![address]));
         }
@@ -81,7 +82,7 @@ impl Lookups {
     }
 
     /// A blocking lookup, for server startup.
-    pub(super) fn ask_and_wait(&self, host: &str, limit: Duration) -> Found {
+    pub(super) fn resolve_and_wait(&self, host: &str, limit: Duration) -> LookupResult {
         if let Ok(address) = host.parse() {
             return Ok(vec![address]);
         }
@@ -90,7 +91,12 @@ impl Lookups {
         receiver.recv_timeout(limit).unwrap_or_else(|_| Err(format!("'{host}' is still being looked up")))
     }
 
-    fn start(&self, host: &str, report: impl FnOnce(String, Found) + Send + 'static) -> Result<(), String> {
+    /// Starts a thread that resolves `host` and calls `report` with the result.
+    fn start(
+        &self,
+        host: &str,
+        report: impl FnOnce(String, LookupResult) + Send + 'static,
+    ) -> Result<(), String> {
         let (names, host) = (Arc::clone(&self.names), host.to_owned());
         let work = move || {
             let found = match names.addresses(&host) {
@@ -99,7 +105,7 @@ impl Lookups {
             };
             report(host, found);
         };
-        self.threads
+        self.helper_cpus
             .spawn("lookup", work)
             .map(drop)
             .map_err(|error| format!("no thread for the lookup: {error}"))
@@ -111,7 +117,7 @@ impl Lookups {
     }
 
     /// The lookups that have ended since the last call.
-    pub(super) fn take_finished(&mut self, is_member: impl Fn(&str) -> bool) -> Vec<(String, Found)> {
+    pub(super) fn take_finished(&mut self, is_member: impl Fn(&str) -> bool) -> Vec<(String, LookupResult)> {
         if self.running.is_empty() {
             return Vec::new();
         }

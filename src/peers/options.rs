@@ -20,7 +20,7 @@ pub type PeerAddresses = BTreeMap<ServerId, Vec<PeerAddress>>;
 pub struct LinkOptions {
     /// This server's `myid`.
     pub me: ServerId,
-    /// Everybody, this server included.
+    /// The addresses of all members, including this server.
     pub addresses: PeerAddresses,
     /// `quorumListenOnAllIPs`: both ports listen on every address of the machine.
     pub listen_on_all: bool,
@@ -28,8 +28,9 @@ pub struct LinkOptions {
     pub election_dial_limit: Duration,
     /// How long a connecting peer may take to send its id and authenticate: `quorumCnxnTimeoutMs`, else syncLimit (Q17).
     pub greeting_limit: Duration,
-    /// How long opening a learner connection may take: syncLimit, and no longer than connectToLearnerMasterLimit, which is
-    /// for all dials together (row Q46). Apache gives all of it to the first dial; a second one sends another SYN.
+    /// How long opening a learner connection may take: syncLimit, and no longer than
+    /// connectToLearnerMasterLimit, which is for all dials together (row Q46). Apache spends all of that time
+    /// on the first dial. A second dial has the advantage of sending another SYN.
     pub leader_dial_limit: Duration,
     /// How long a snapshot may make no progress: initLimit.
     pub snapshot_silence_limit: Duration,
@@ -41,13 +42,14 @@ pub struct LinkOptions {
     /// `electionPortBindRetry`: tries to bind a port, a second apart; 0 tries for ever (Q17). While this server's own name
     /// does not resolve there is nothing to bind, and nothing is counted.
     pub bind_tries_max: u32,
-    /// Bytes of the data of one packet on a learner link. Larger: the link is closed.
+    /// The limit on the data of one packet on a learner link. A larger packet closes the link.
     pub packet_bytes_max: usize,
-    /// Bytes of packets that are not whole yet, of all learners together. More: the link that has most of them is closed.
+    /// The limit on incomplete packets of all learners together. Beyond it, the link with the most bytes is
+    /// closed.
     pub kept_bytes_max: usize,
-    /// Bytes that may wait for one learner. More: the link is closed.
+    /// The limit on one learner's send queue. Beyond it, the link is closed.
     pub queue_bytes_max: usize,
-    /// Learner connections at once. More: closed as they come.
+    /// The limit on learner connections. Further ones are refused.
     pub links_max: usize,
     /// The host name resolver.
     pub names: Arc<dyn Names>,
@@ -56,7 +58,7 @@ pub struct LinkOptions {
 }
 
 impl LinkOptions {
-    /// Apache's defaults for a member of this ensemble that goes by `protocol`.
+    /// Apache's defaults for a member of this ensemble with the timeouts in `protocol`.
     pub fn new(me: ServerId, addresses: PeerAddresses, protocol: &ProtocolKeys) -> Self {
         let ticks = |count: u64| Duration::from_millis(protocol.tick_ms * count.max(1));
         Self {
@@ -97,7 +99,7 @@ impl LinkOptions {
         }
     }
 
-    /// The same, with the buffers that a memory limit allows.
+    /// Lowers the buffer limits to fit a memory budget.
     pub(crate) fn within(self, budget: MemoryBudget, frame_bytes_limit: u32) -> Self {
         let kept_bytes =
             budget.learner_request_bytes().max(self.packet_bytes_max + self.packet_bytes_max / 2);
@@ -118,12 +120,6 @@ fn milliseconds(count: u32) -> Duration {
     Duration::from_millis(count.into())
 }
 
-impl std::fmt::Debug for LinkOptions {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LinkOptions").field("me", &self.me).finish_non_exhaustive()
-    }
-}
-
 /// Why this server cannot take part in its ensemble.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
@@ -142,7 +138,7 @@ pub enum LinkError {
         address: HostPort,
         /// The kind of connections that the port is for.
         purpose: &'static str,
-        /// Which of the two ports of the line.
+        /// The port's position in the `server` line, as a word.
         place: &'static str,
         /// How often it was tried.
         tries: u32,

@@ -1,9 +1,9 @@
-//! The send queue of a learner link, in order: small packets coalesced in one buffer, large records by
-//! reference, the output of a reading thread, and marks that signal when everything before them has been
-//! sent.
+//! The send queue of a learner link, in order: *runs* of small packets in one buffer, large records by
+//! reference, *streams* of history or snapshot data from a helper thread, and *marks* that signal when
+//! everything before them has been sent.
 //!
-//! Bounded in bytes; a thread's output is bounded by its channel instead, and holds back all that was queued after it.
-//! Heartbeats overtake queued data ([`Outbox::put_heartbeat`]).
+//! The caller limits the queued bytes. A stream is bounded by its channel instead, and holds back all that
+//! was queued after it. Heartbeats overtake queued data ([`Outbox::put_heartbeat`]).
 
 use super::stream::{Produced, StreamEnd};
 use bytes::{Buf, Bytes};
@@ -22,17 +22,18 @@ const SHARED_BYTES_MIN: usize = 1024;
 /// A run of small packets ends at this size, so that its memory comes back while a slow link drains.
 const RUN_BYTES: usize = 64 << 10;
 
-/// Entries of one writev: enough for a megabyte of records of the least size that is shared.
+/// The limit on the entries of one writev.
 const SLICES_MAX: usize = 256;
 
 enum Part {
-    /// Small packets, of which the first `sent` bytes have left. A heartbeat may be inserted at `gap`, between two packets.
+    /// Small packets, of which the first `sent` bytes have been sent. A heartbeat may be inserted at `gap`,
+    /// between two packets.
     Run { bytes: Vec<u8>, sent: usize, packets: u64, gap: Option<usize> },
     /// A record, or a piece of what a thread read.
     Shared(Bytes),
-    /// More pieces to come; nothing after it leaves before its end.
+    /// A stream that has not ended. Nothing after it is sent before its end.
     Stream(StreamEnd),
-    /// When everything before this has left, the transfer through this zxid is done.
+    /// Once everything before this is sent, the transfer through this zxid is complete.
     Mark(Zxid),
     /// A timestamp taken at queueing. The sampled wait ends when everything before it has been sent.
     Sample(Instant),
@@ -66,8 +67,9 @@ pub(super) struct Outbox {
     waiting_packets: u64,
     /// Bytes of a stream's pieces among the parts.
     piece_bytes: usize,
+    /// The buffer of a run that was sent, kept for the next run.
     spare: Vec<u8>,
-    /// Samples that have left.
+    /// The start times of completed latency samples.
     samples: Vec<Instant>,
 }
 
@@ -168,10 +170,10 @@ impl Outbox {
         self.samples.drain(..)
     }
 
-    /// Writes once what the socket takes; `done` gets the marks that were passed.
+    /// Makes one write call. Returns its outcome and the bytes sent. `done` gets the marks that were passed.
     ///
     /// # Errors
-    /// Of the socket, and of the thread that a stream comes from.
+    /// If the socket fails, or the source of a stream does.
     pub(super) fn write(
         &mut self,
         stream: &SharedStream,
@@ -240,6 +242,7 @@ impl Outbox {
         Ok(false)
     }
 
+    /// Removes `sent` bytes from the head of the queue.
     fn take_sent(&mut self, mut sent: usize, done: &mut Vec<Zxid>) {
         // Stream pieces are at the head, before their stream; any bytes counted in `waiting_bytes` come after it.
         let of_pieces = sent.min(self.piece_bytes);

@@ -19,7 +19,8 @@ const DIAL_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The longest time between two dials of a peer that does not answer. New votes do not wait for it.
 const DIAL_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// How long a knock may take to be answered with a connection before it is repeated.
+/// The server with the smaller id only connects to request a dial back. It repeats that request after this
+/// time at the earliest.
 const ANSWER_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long after the first retransmission a connection is replaced. A firewall may have dropped it, and after an outage a new
@@ -59,7 +60,7 @@ struct Connection {
     accepts_probes: bool,
     /// The beginning of a message that is not whole yet.
     inbox: Vec<u8>,
-    /// The message being written, of which the first `sent` bytes have been sent.
+    /// The unsent rest of the message that is being written.
     out: Bytes,
     wants_write: bool,
 }
@@ -71,32 +72,33 @@ pub(super) struct Peer {
     pub(super) configured: Vec<HostPort>,
     /// The addresses that the peer announced.
     pub(super) announced: Vec<HostPort>,
+    /// The newest notification that has not been written yet.
     pub(super) queued: Option<Bytes>,
     connection: Option<Connection>,
     pub(super) dial: Option<Dial>,
     /// The time of the next automatic retry.
     pub(super) retry_at: Option<Instant>,
     dialled_at: Option<Instant>,
-    pause: Duration,
-    standing: PeerState,
+    backoff: Duration,
+    state: PeerState,
     connects: u64,
     traffic: Traffic,
 }
 
 impl Peer {
     pub(super) fn new(id: ServerId) -> Self {
-        Self { id, pause: DIAL_PAUSE_MIN, ..Self::default() }
+        Self { id, backoff: DIAL_PAUSE_MIN, ..Self::default() }
     }
 
     pub(super) fn is_up(&self) -> bool {
         self.connection.is_some()
     }
 
-    pub(super) fn is_up_for(&self, now: Instant) -> Option<Duration> {
+    pub(super) fn connection_age(&self, now: Instant) -> Option<Duration> {
         self.connection.as_ref().map(|connection| now.saturating_duration_since(connection.up_at))
     }
 
-    pub(super) fn holds(&self, token: Token) -> bool {
+    pub(super) fn has_token(&self, token: Token) -> bool {
         self.connection.as_ref().is_some_and(|connection| connection.token == token)
     }
 
@@ -108,12 +110,12 @@ impl Peer {
     }
 
     /// Logs a change of the peer's state.
-    pub(super) fn set_state(&mut self, standing: PeerState) {
-        if self.standing == standing {
+    pub(super) fn set_state(&mut self, state: PeerState) {
+        if self.state == state {
             return;
         }
         let id = self.id;
-        match &standing {
+        match &state {
             PeerState::Unknown => {}
             PeerState::Lost(_) | PeerState::Unreachable(_) if self.configured.is_empty() => {
                 log::info!("there is no election connection with server {id}, which is no member")
@@ -132,7 +134,7 @@ impl Peer {
                 );
             }
         }
-        self.standing = standing;
+        self.state = state;
     }
 
     // The connection
@@ -151,7 +153,7 @@ impl Peer {
         if let Some(mut dial) = self.dial.take() {
             dial.cancel(context);
         }
-        if let Err(error) = tune(stream.socket(), context) {
+        if let Err(error) = set_socket_options(stream.socket(), context) {
             log::debug!("{address} refuses a socket option: {error}");
         }
         // The backoff keeps growing until the peer sends data: a proxy may have accepted the connection, and with TLS 1.3 the peer
@@ -213,7 +215,7 @@ impl Peer {
         })
     }
 
-    /// Drops the connection; whether there was one.
+    /// Closes the connection. Returns whether there was one.
     pub(super) fn disconnect(&mut self, context: &mut LinkContext) -> bool {
         let Some(connection) = self.connection.take() else { return false };
         context.unwatch(&connection.stream, connection.token);
@@ -227,10 +229,10 @@ impl Peer {
         Ok(read)
     }
 
-    /// Cuts messages out of what was read (row Q15).
+    /// Splits received bytes into messages, and passes each to `take` (row Q15).
     ///
     /// # Errors
-    /// If a message length is invalid.
+    /// The length of a message, if it is invalid.
     pub(super) fn feed(&mut self, read: &[u8], mut take: impl FnMut(Bytes)) -> Result<(), i32> {
         let Some(connection) = &mut self.connection else { return Ok(()) };
         connection.inbox.extend_from_slice(read);
@@ -284,7 +286,7 @@ impl Peer {
     // When to dial
 
     /// Shortens the backoff, because the protocol has a message to send or the peer requested a connection.
-    pub(super) fn hurry(&mut self, now: Instant) {
+    pub(super) fn dial_soon(&mut self, now: Instant) {
         if self.is_up() || self.dial.is_some() {
             return;
         }
@@ -292,19 +294,21 @@ impl Peer {
         self.retry_at = Some(self.retry_at.map_or(earliest, |at| at.min(earliest)));
     }
 
-    /// The peer runs, so the next pause is the shortest.
+    /// Called when the peer is known to be alive.
     pub(super) fn reset_backoff(&mut self) {
-        self.pause = DIAL_PAUSE_MIN;
+        self.backoff = DIAL_PAUSE_MIN;
     }
 
     /// Dials again after a pause that grows. Only for a peer without a connection and without a dial.
     pub(super) fn dial_again(&mut self, context: &LinkContext) {
-        // The one with the larger id opens the connection; the other one leaves it a little time to do so.
-        let pause = if context.options.me > self.id { self.pause } else { self.pause.max(ANSWER_PAUSE) };
-        self.retry_at = Some(context.now + pause);
-        self.pause = (self.pause * 2).min(DIAL_PAUSE_MAX);
+        // The server with the larger id opens the connection, so the other server waits longer.
+        let backoff =
+            if context.options.me > self.id { self.backoff } else { self.backoff.max(ANSWER_PAUSE) };
+        self.retry_at = Some(context.now + backoff);
+        self.backoff = (self.backoff * 2).min(DIAL_PAUSE_MAX);
     }
 
+    /// Whether a dial should start now. If so, this records the time of that dial.
     pub(super) fn is_dial_due(&mut self, now: Instant) -> bool {
         let due = !self.is_up() && self.dial.is_none() && self.retry_at.is_some_and(|at| now >= at);
         if due {
@@ -313,8 +317,8 @@ impl Peer {
         due
     }
 
-    /// `may_call`: whether a new dial may begin.
-    pub(super) fn needs_tending(&self, now: Instant, may_call: bool) -> bool {
+    /// Whether a dial is running or due. `may_call` is whether a new dial may begin.
+    pub(super) fn needs_advance(&self, now: Instant, may_call: bool) -> bool {
         self.dial.is_some() || may_call && self.retry_at.is_some_and(|at| now >= at)
     }
 
@@ -326,10 +330,10 @@ impl Peer {
         PeerMetrics {
             server: self.id,
             address: self.connection.as_ref().map(|connection| connection.address),
-            up_ms: self.is_up_for(now).map(|age| age.as_millis() as u64),
+            up_ms: self.connection_age(now).map(|age| age.as_millis() as u64),
             connects: self.connects,
             traffic: self.traffic,
-            trouble: match &self.standing {
+            trouble: match &self.state {
                 PeerState::Unknown | PeerState::Up(_) => None,
                 PeerState::Lost(reason) | PeerState::Unreachable(reason) => Some(reason.clone()),
             },
@@ -337,7 +341,7 @@ impl Peer {
     }
 }
 
-fn tune(stream: &TcpStream, context: &LinkContext) -> io::Result<()> {
+fn set_socket_options(stream: &TcpStream, context: &LinkContext) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
     if context.options.keep_alive {

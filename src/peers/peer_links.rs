@@ -1,4 +1,5 @@
-//! The pipeline's interface to the other servers: packets and events, independent of the transport.
+//! The pipeline's interface to the other servers: packets and events, independent of the transport. Names
+//! such as Up, Down and Transferred are variants of [`Event`].
 //!
 //! [`Links`](super::Links) carries them over sockets. The simulator of the whole server (`tests/simulators/turns`) has links of its own, which
 //! delay and break as a seed decides. The choice is made when the server is built, so that no packet pays for it.
@@ -22,8 +23,9 @@ pub trait PeerLinks {
     /// Lets a link's queue exceed its usual limit, up to `bytes`.
     fn set_spare_bytes(&mut self, bytes: usize);
 
-    /// Sleeps until a socket, the bell or a thread is ready, a deadline of the links has come, or `limit` is over. With a
-    /// `limit` of zero it only looks, and what has just come may be left to the next call. Call [`flush`](Self::flush) before.
+    /// Sleeps until a socket is ready, another thread wakes the pipeline, a deadline of the links has come,
+    /// or `limit` is over. A `limit` of zero only polls, and may leave new input to the next call. Call
+    /// [`flush`](Self::flush) first.
     ///
     /// # Errors
     /// If the kernel refuses to wait: the process cannot go on.
@@ -33,7 +35,7 @@ pub trait PeerLinks {
     /// Notification. Reads a bounded part of each socket that the last [`sleep`](Self::sleep) found ready.
     ///
     /// # Errors
-    /// If a port cannot be bound for good: the server cannot take part.
+    /// If the last attempt to bind a port has failed.
     fn receive(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError>;
 
     /// Allows [`receive`](Self::receive) to return Batch events. Call it before the first link is up.
@@ -43,10 +45,10 @@ pub trait PeerLinks {
     /// asked for before.
     fn dial(&mut self, leader: ServerId);
 
-    /// The same with a follower's `observerMasterPort`.
+    /// As [`dial`](Self::dial), to a follower's `observerMasterPort`.
     fn dial_master(&mut self, master: ServerId);
 
-    /// Whether this server leads now. A leader gives up `observerMasterPort`.
+    /// Whether this server leads now. A leader stops listening on `observerMasterPort`.
     fn set_leading(&mut self, leads: bool);
 
     /// Replaces the set of servers and their addresses. This server listens at the addresses in its entry, or keeps its listeners
@@ -56,11 +58,12 @@ pub trait PeerLinks {
     /// If its new ports cannot be bound.
     fn set_members(&mut self, members: &[Member]) -> Result<(), LinkError>;
 
-    /// Closes a link, what is queued for it included. No Down follows.
+    /// Closes a link, and discards its queue. No Down follows.
     fn close(&mut self, link: LinkId);
 
-    /// Queues a message on a peer's election connection in place of the one that may wait there (row Q16), and dials if
-    /// there is no connection. To this server itself it comes back with the next [`receive`](Self::receive).
+    /// Queues a message on a peer's election connection in place of the one that may wait there (row Q16),
+    /// and dials if there is no connection. A message to this server itself is returned by the next
+    /// [`receive`](Self::receive).
     fn notify(&mut self, to: ServerId, notification: Notification);
 
     /// Queues a packet. A record in it is not copied. On a link that has gone this does nothing: its Down is on the way. UPTODATE
@@ -82,8 +85,8 @@ pub trait PeerLinks {
     /// Queues an ACK for each zxid from `first` through `last`, which are of one epoch.
     fn send_acks(&mut self, link: LinkId, first: Zxid, last: Zxid);
 
-    /// Queues a COMMIT for each zxid from `first` through `last`, which are of one epoch. What is queued on this link may leave
-    /// with them at once.
+    /// Queues a COMMIT for each zxid from `first` through `last`, which are of one epoch. This may flush the
+    /// link at once.
     fn send_commits(&mut self, link: LinkId, first: Zxid, last: Zxid);
 
     /// Queues what `source` will produce on a thread of its own; what is queued later waits for its end. When the last
@@ -93,12 +96,13 @@ pub trait PeerLinks {
     /// If no thread can be started; nothing is queued then.
     fn stream(&mut self, link: LinkId, through: Zxid, source: Source) -> io::Result<()>;
 
-    /// Asks for Transferred with `through` when all that is queued on the link now was handed to its socket: for history that was
-    /// already in memory.
+    /// Requests a Transferred event with `through` once the link's current queue is written to its socket. It
+    /// is used for history that was already in memory.
     fn mark_transferred(&mut self, link: LinkId, through: Zxid);
 
-    /// Hands over the snapshot that follows SNAP on a learner's link, for a thread to read. The links have stopped at SNAP
-    /// and read nothing more from this socket until [`resume`](Self::resume); what is sent still leaves.
+    /// Hands over the snapshot that follows SNAP on a learner's link, for a thread to read. The links have
+    /// stopped at SNAP and read nothing more from this socket until [`resume`](Self::resume); sending
+    /// continues.
     ///
     /// `None` if the link has gone, or SNAP was not the last packet that came from it.
     fn take_snapshot_reader(&mut self, link: LinkId) -> Option<SnapshotReader>;

@@ -1,5 +1,5 @@
-//! One epoll for everything that can wake the pipeline: its bell, listeners, sockets, and the wake-up of the threads
-//! that look up names and read files for the links.
+//! The one epoll instance in which the pipeline sleeps. It watches listeners, sockets, and the eventfds by
+//! which client cores and helper threads wake the pipeline.
 //!
 //! Sockets are level-triggered: a turn reads a bounded part of each socket, and remaining data is reported
 //! again the next time, so there is no list of half-read sockets that could lose one.
@@ -15,6 +15,9 @@ use std::{
 
 /// The maximum number of sockets reported by one call. Later calls report any others, round robin.
 const READY_MAX: usize = 256;
+
+/// One day. A longer timeout could overflow the milliseconds that `epoll_wait` takes.
+const WAIT_SECONDS_MAX: i64 = 86_400;
 
 /// Names one registered descriptor; never used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -56,6 +59,7 @@ impl Poller {
         Ok(epoll::add(&self.epoll, fd, epoll::EventData::new_u64(token.0), epoll::EventFlags::IN)?)
     }
 
+    /// Sets the events for which a registered descriptor is watched.
     pub(super) fn change(
         &self,
         fd: impl AsFd,
@@ -78,7 +82,7 @@ impl Poller {
     pub(super) fn wait(&mut self, limit: Duration) -> io::Result<()> {
         self.ready.clear();
         let limit = rustix::event::Timespec {
-            tv_sec: i64::try_from(limit.as_secs()).unwrap_or(i64::MAX).min(86_400),
+            tv_sec: i64::try_from(limit.as_secs()).unwrap_or(i64::MAX).min(WAIT_SECONDS_MAX),
             tv_nsec: i64::from(limit.subsec_nanos()),
         };
         let mut events = [const { MaybeUninit::<epoll::Event>::uninit() }; READY_MAX];
@@ -108,21 +112,14 @@ impl Ready {
 /// Ends the pipeline's sleep, from any thread.
 #[derive(Clone, Debug)]
 pub struct Waker {
-    event: Arc<OwnedFd>,
+    pub(super) event: Arc<OwnedFd>,
 }
 
 impl Waker {
-    /// Creates an instance that no thread waits on yet.
-    ///
-    /// # Errors
-    /// If the process has no file descriptors left.
+    /// Creates the eventfd. That fails if the process has no file descriptors left.
     pub fn new() -> io::Result<Self> {
         let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         Ok(Self { event: Arc::new(event) })
-    }
-
-    pub(super) fn event(&self) -> &OwnedFd {
-        &self.event
     }
 
     /// Ends the present sleep, or the next one.
@@ -131,7 +128,8 @@ impl Waker {
         let _ = rustix::io::write(&*self.event, &1_u64.to_ne_bytes());
     }
 
-    pub(super) fn silence(&self) {
+    /// Clears the eventfd after a wake-up.
+    pub(super) fn reset(&self) {
         let _ = rustix::io::read(&*self.event, &mut [0; 8]);
     }
 }

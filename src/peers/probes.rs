@@ -7,11 +7,10 @@
 //! and sends nothing on an election connection, so it cannot influence an election.
 
 use super::{
-    authentication::CallOutcome,
     context::LinkContext,
-    dial::{Dial, DialFailure, hosts_of},
+    dial::{Dial, DialEvent, DialFailure, hosts_of},
     election::ElectionPort,
-    names::Found,
+    names::LookupResult,
     poller::Token,
     purpose::DialOwner,
     quorum::{QuorumPort, learner_addresses},
@@ -26,14 +25,15 @@ use std::{
 use zkfast_tls::quorum::security::Errand;
 use zkfast_wire::ServerId;
 
-/// The bounds of the unit in which the following times are counted. Within them, it is tickTime.
+/// The following intervals are counted in ticks. A tick is tickTime, clamped to these bounds.
 const TICK_MIN: Duration = Duration::from_millis(100);
 const TICK_MAX: Duration = Duration::from_secs(2);
 
-/// Between two probes of a voter: 1 min with the usual tickTime.
+/// The interval between two probes of a voter: 1 min with the usual tickTime.
 const INTERVAL_TICKS: u32 = 30;
 
-/// Before the first probe, so that the election is over, and before the probe that confirms a failure.
+/// The delay before the first probe, so that the election is over, and before the probe that confirms a
+/// failure.
 const SOON_TICKS: u32 = 2;
 
 /// For how long a sign of life counts. The only sign from one follower to another is its probe, once in each interval.
@@ -71,7 +71,7 @@ impl Finding {
 
 /// A voter that has announced on its present election connection that it accepts probes.
 struct Target {
-    /// That connection. A voter on another one may have restarted, as another program.
+    /// The election connection. If it changes, the voter may have restarted as a version without probes.
     connection: Token,
     /// The address at the other end of that connection.
     host: IpAddr,
@@ -94,7 +94,7 @@ impl Prober {
     }
 
     /// Updates the set of targets, starts the probes that are due, and advances the others.
-    pub(super) fn tend(
+    pub(super) fn advance(
         &mut self,
         voters: &[ServerId],
         (election, quorum): (&ElectionPort, &QuorumPort),
@@ -107,7 +107,8 @@ impl Prober {
             let Some(target) = self.targets.get_mut(&id) else { continue };
             if target.dial.is_none() && context.now >= target.due_at {
                 let addresses = learner_addresses(id, None, context);
-                // Like a knock, a probe ends the connection in order, and so learns if its certificate was rejected.
+                // With `is_knock` the connection is shut down cleanly, which shows whether the certificate
+                // was rejected.
                 let errand = Errand { hosts: hosts_of(&addresses), greeting: Vec::new(), is_knock: true };
                 target.dial = Some(Dial::start(DialOwner::Probe(id), addresses, errand, context));
             }
@@ -181,23 +182,14 @@ impl Prober {
         }
     }
 
-    pub(super) fn dial_ready(&mut self, id: ServerId, token: Token, context: &mut LinkContext) {
-        if self.dial(id).and_then(|dial| dial.ready(token, context)).is_some() {
+    pub(super) fn dial_event(&mut self, id: ServerId, event: DialEvent, context: &mut LinkContext) {
+        let dial = self.targets.get_mut(&id).and_then(|target| target.dial.as_mut());
+        if dial.and_then(|dial| dial.handle(event, context)).is_some() {
             self.conclude(id, Finding::Reachable, context);
         }
     }
 
-    pub(super) fn dial_proved(&mut self, id: ServerId, outcome: CallOutcome, context: &mut LinkContext) {
-        if self.dial(id).and_then(|dial| dial.proved(outcome)).is_some() {
-            self.conclude(id, Finding::Reachable, context);
-        }
-    }
-
-    fn dial(&mut self, id: ServerId) -> Option<&mut Dial> {
-        self.targets.get_mut(&id)?.dial.as_mut()
-    }
-
-    pub(super) fn name_found(&mut self, host: &str, found: &Found) {
+    pub(super) fn name_found(&mut self, host: &str, found: &LookupResult) {
         for dial in self.targets.values_mut().filter_map(|target| target.dial.as_mut()) {
             dial.name_found(host, found);
         }
@@ -214,7 +206,7 @@ impl Prober {
 /// The failure with the address that was dialled, on one line of bounded length.
 fn describe(id: ServerId, failure: &DialFailure, context: &LinkContext) -> String {
     let text = match failure {
-        DialFailure::Deadline(_) | DialFailure::Unproven(_) => {
+        DialFailure::Deadline(_) | DialFailure::HandshakeTimeout(_) => {
             let addresses =
                 Vec::from_iter(learner_addresses(id, None, context).iter().map(ToString::to_string));
             format!("{}: {failure}", addresses.join("|"))

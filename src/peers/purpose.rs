@@ -1,4 +1,4 @@
-//! The purpose of an outgoing connection.
+//! The purpose of an outgoing connection, which decides who gets the result of its dial.
 
 use zkfast_wire::ServerId;
 
@@ -7,7 +7,7 @@ use zkfast_wire::ServerId;
 pub(super) enum DialOwner {
     /// The election connection with this peer.
     Peer(ServerId),
-    /// This server, to learn from a leader.
+    /// This server's learner link to its leader or observer master.
     Learner,
     /// The probe of this voter's quorum port.
     Probe(ServerId),

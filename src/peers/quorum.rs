@@ -1,13 +1,14 @@
-//! Learner connections (rows Q30-Q46, Q76): those that come to the quorum port, and the one to a leader.
+//! Learner connections (rows Q30-Q46, Q76): those that a leader or observer master accepts, and the one that
+//! a learner dials.
 //!
 //! `zab` decides which packets are sent and when. This module only decodes and encodes them, within limits.
 
 use super::{
-    authentication::{CallOutcome, Opened},
+    authentication::Opened,
     context::{LinkContext, SocketOwner},
-    dial::{Dial, DialFailure, hosts_of},
+    dial::{Dial, DialEvent, DialFailure, hosts_of},
     inbox::{Decoded, Garbage, Inbox},
-    names::Found,
+    names::LookupResult,
     outbox::{Outbox, WriteError, WriteOutcome},
     poller::{Ready, Token},
     purpose::DialOwner,
@@ -39,7 +40,7 @@ use zkfast_wire::{
 };
 use zkfast_zab::{Event, LinkId};
 
-/// Why a link was closed by this side, or by itself.
+/// Why a link has failed.
 #[derive(Debug, thiserror::Error)]
 enum LinkFailure {
     #[error("the other side closed it")]
@@ -75,6 +76,7 @@ struct Link {
     stream: Arc<SharedStream>,
     token: Token,
     address: SocketAddr,
+    /// The server that this one dialled; `None` for an incoming connection.
     dialled: Option<ServerId>,
     /// The server id that the peer claims.
     introduced: Option<ServerId>,
@@ -85,8 +87,9 @@ struct Link {
     inbox: Inbox,
     outbox: Outbox,
     wants_write: bool,
-    /// It is not read: see [`QuorumPort::pace_observers`].
+    /// Reading is paused by [`QuorumPort::pace_observers`].
     is_paused: bool,
+    /// The link is in [`QuorumPort::dirty`].
     is_dirty: bool,
     /// The socket was readable since the last [`QuorumPort::take_receiving`].
     is_receiving: bool,
@@ -115,7 +118,8 @@ const IN_PLACE_BYTES_MIN: usize = 8 << 10;
 /// While more bytes than these wait for the leader, an observer master reads nothing from its observers.
 const RELAYED_BYTES_MAX: usize = 1 << 20;
 
-/// Of so many packets to a learner one is timed, as Apache's leader does (`LearnerHandler`, markerPacketInterval).
+/// The queue time of one in this many packets is measured, as Apache's leader does (`LearnerHandler`,
+/// markerPacketInterval).
 const TIMED_ONE_IN: u64 = 1000;
 
 /// Statistics of a learner's send queue (row O105).
@@ -138,22 +142,23 @@ pub(super) struct QuorumPort {
     dirty: Vec<LinkId>,
     /// The learner that last forwarded a request, until it is sent a commit. Its link is flushed first, because a client is
     /// waiting there, which may not be true of the other learners.
-    asker: Option<LinkId>,
+    requester: Option<LinkId>,
     /// Links that wait for a thread to produce the next piece.
     starved: BTreeSet<LinkId>,
     failed_snapshots: FailedSnapshots,
     /// Links that overflowed while something was queued for them.
     overflowed: Vec<LinkId>,
-    /// See [`PeerLinks::set_spare_bytes`](super::PeerLinks::set_spare_bytes).
+    /// A send queue may exceed its usual limit up to this many bytes.
     pub(super) spare_bytes: usize,
-    /// See [`PeerLinks::take_exceeded_limit`](super::PeerLinks::take_exceeded_limit).
+    /// The last dialled link that was closed for an oversized packet, and the limit in bytes.
     pub(super) exceeded_limit: Option<(LinkId, usize)>,
     has_logged_refusal: bool,
     pub(super) troubles: LinkTroubles,
     /// Queue statistics of learners that have sent their server id; kept after their links close.
     queues: BTreeMap<ServerId, Queue>,
+    /// A reused buffer for the transfers that one write completes.
     marks: Vec<Zxid>,
-    /// See [`PeerLinks::enable_batches`](super::PeerLinks::enable_batches).
+    /// Whether new links decode consecutive packets as batches.
     pub(super) batches: bool,
 }
 
@@ -177,6 +182,7 @@ impl QuorumPort {
         }
     }
 
+    /// Turns a connection into a link, and reports it to `zab`.
     fn up(
         &mut self,
         opened: Opened,
@@ -185,7 +191,7 @@ impl QuorumPort {
         context: &mut LinkContext,
     ) -> io::Result<()> {
         let Opened { stream, address, received, .. } = opened;
-        if let Err(error) = tune(stream.socket(), context) {
+        if let Err(error) = set_socket_options(stream.socket(), context) {
             // The link works without these options, but is slower or takes longer to detect a dead peer.
             log::debug!("{address} refuses a socket option: {error}");
         }
@@ -231,28 +237,21 @@ impl QuorumPort {
         self.dial = Some((leader, Dial::start(DialOwner::Learner, hosts, errand, context)));
     }
 
-    pub(super) fn dial_ready(&mut self, ready: Ready, context: &mut LinkContext) {
+    pub(super) fn dial_event(&mut self, event: DialEvent, context: &mut LinkContext) {
         let Some((leader, ref mut dial)) = self.dial else { return };
-        if let Some(opened) = dial.ready(ready.token, context) {
+        if let Some(opened) = dial.handle(event, context) {
             self.opened(leader, opened, context);
         }
     }
 
-    pub(super) fn dial_proved(&mut self, outcome: CallOutcome, context: &mut LinkContext) {
-        let Some((leader, ref mut dial)) = self.dial else { return };
-        if let Some(opened) = dial.proved(outcome) {
-            self.opened(leader, opened, context);
-        }
-    }
-
-    pub(super) fn name_found(&mut self, host: &str, found: &Found) {
+    pub(super) fn name_found(&mut self, host: &str, found: &LookupResult) {
         if let Some((_, dial)) = &mut self.dial {
             dial.name_found(host, found);
         }
     }
 
     /// Advances the connection attempt.
-    pub(super) fn tend(&mut self, context: &mut LinkContext) {
+    pub(super) fn advance(&mut self, context: &mut LinkContext) {
         let Some((leader, ref mut dial)) = self.dial else { return };
         if let Err(failure) = dial.progress(context) {
             self.dial_failed(leader, &failure, context);
@@ -312,14 +311,14 @@ impl QuorumPort {
 
     fn feed(&mut self, id: LinkId, read: &[u8], context: &mut LinkContext) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        let (traffic, introduced, asker) = (&mut link.traffic, &mut link.introduced, &mut self.asker);
+        let (traffic, introduced, requester) = (&mut link.traffic, &mut link.introduced, &mut self.requester);
         let fed = link.inbox.feed(read, |decoded| {
             let packet = match decoded {
                 Decoded::Packet(packet) => packet,
                 Decoded::Batch(batch) => {
                     traffic.packets_received += batch.packet_count() as u64;
                     if matches!(batch, Batch::Requests(_)) {
-                        *asker = Some(id);
+                        *requester = Some(id);
                     }
                     context.events.push(Event::Batch { link: id, batch });
                     return true;
@@ -329,7 +328,7 @@ impl QuorumPort {
             let is_snap = matches!(packet, Packet::Snap { .. });
             match &packet {
                 Packet::LearnerInfo(info) => *introduced = info.server,
-                Packet::Request(_) => *asker = Some(id),
+                Packet::Request(_) => *requester = Some(id),
                 _ => {}
             }
             context.events.push(Event::Packet { link: id, packet });
@@ -343,8 +342,8 @@ impl QuorumPort {
             }
             Ok(None) => {}
             // Stop decoding packets: the following bytes are a snapshot.
-            Ok(Some(behind)) => {
-                link.incoming = Incoming::SnapshotDue(behind);
+            Ok(Some(trailing)) => {
+                link.incoming = Incoming::SnapshotDue(trailing);
                 link.wants_write = false;
                 context.poller.remove(&*link.stream);
             }
@@ -388,11 +387,8 @@ impl QuorumPort {
         if before / TIMED_ONE_IN != link.traffic.packets_sent / TIMED_ONE_IN && link.introduced.is_some() {
             link.outbox.put_sample(Instant::now());
         }
-        if link.outbox.waiting_bytes() > context.options.queue_bytes_max {
-            // Record each overflowed link only once.
-            if !self.overflowed.contains(&id) {
-                self.overflowed.push(id);
-            }
+        if link.outbox.waiting_bytes() > context.options.queue_bytes_max && !self.overflowed.contains(&id) {
+            self.overflowed.push(id);
         }
         if !link.is_dirty {
             self.mark_dirty(id);
@@ -407,7 +403,7 @@ impl QuorumPort {
         context: &LinkContext,
     ) -> io::Result<()> {
         let Some(link) = self.links.get_mut(&id) else { return Ok(()) };
-        link.outbox.put_stream(stream::start(source, &context.threads, &context.waker)?);
+        link.outbox.put_stream(stream::start(source, &context.helper_cpus, &context.waker)?);
         link.outbox.put_mark(through);
         self.mark_dirty(id);
         Ok(())
@@ -435,7 +431,7 @@ impl QuorumPort {
     /// Writes what waits: one call for each link.
     pub(super) fn flush(&mut self, context: &mut LinkContext) {
         let mut dirty = std::mem::take(&mut self.dirty);
-        if let Some(at) = dirty.iter().position(|id| Some(*id) == self.asker) {
+        if let Some(at) = dirty.iter().position(|id| Some(*id) == self.requester) {
             dirty.swap(0, at);
         }
         for id in dirty.drain(..) {
@@ -453,7 +449,8 @@ impl QuorumPort {
         }
     }
 
-    /// Observers together may send more than the link to the leader carries. That link must not overflow, and this server's
+    /// On an observer master, pauses reads from observers while the queue to the leader is long. Observers
+    /// together may send more than that link carries. That link must not overflow, and this server's
     /// acknowledgements wait in it too.
     pub(super) fn pace_observers(&mut self, context: &mut LinkContext) {
         let is_long = |link: &Link| link.dialled.is_some() && link.outbox.waiting_bytes() > RELAYED_BYTES_MAX;
@@ -475,7 +472,7 @@ impl QuorumPort {
     /// Called after COMMITs were queued. A single COMMIT for the learner that forwarded the request is sent at once, so both
     /// servers apply it in parallel. Several COMMITs share a send with the proposals that follow in the same turn.
     pub(super) fn committed(&mut self, id: LinkId, count: u64, context: &mut LinkContext) {
-        if self.asker.take_if(|asker| *asker == id).is_some() && count == 1 {
+        if self.requester.take_if(|requester| *requester == id).is_some() && count == 1 {
             self.dirty.retain(|dirty| *dirty != id);
             self.flush_link(id, context);
         }
@@ -537,9 +534,9 @@ impl QuorumPort {
         context: &LinkContext,
     ) -> Option<SnapshotReader> {
         let link = self.links.get_mut(&id)?;
-        let Incoming::SnapshotDue(behind) = &mut link.incoming else { return None };
+        let Incoming::SnapshotDue(trailing) = &mut link.incoming else { return None };
         let (failed_snapshots, waker) = (Arc::clone(&self.failed_snapshots), context.waker.clone());
-        let reader = SnapshotReader::of_bytes(id, std::mem::take(behind), failed_snapshots, waker);
+        let reader = SnapshotReader::of_bytes(id, std::mem::take(trailing), failed_snapshots, waker);
         link.incoming = Incoming::SnapshotTaken;
         Some(reader.followed_by(Arc::clone(&link.stream), context.options.snapshot_silence_limit))
     }
@@ -547,14 +544,14 @@ impl QuorumPort {
     /// Resumes reading packets after a snapshot.
     pub(super) fn resume(&mut self, end: SnapshotEnd, context: &mut LinkContext) {
         let id = end.link();
-        let behind = end.release();
+        let trailing = end.release();
         let Some(link) = self.links.get_mut(&id) else { return };
         if let Err(error) = context.poller.add_again(&*link.stream, link.token) {
             return self.fail(id, &LinkFailure::Broken(error), context);
         }
         link.incoming = Incoming::Packets;
         self.mark_dirty(id);
-        self.feed(id, &behind, context);
+        self.feed(id, &trailing, context);
     }
 
     // Connection teardown
@@ -571,7 +568,7 @@ impl QuorumPort {
 
     fn fail(&mut self, id: LinkId, failure: &LinkFailure, context: &mut LinkContext) {
         let Some(link) = self.links.get(&id) else { return };
-        let who = link.server().map_or_else(|| "a server".to_owned(), |server| format!("server {server}"));
+        let remote = link.server().map_or_else(|| "a server".to_owned(), |server| format!("server {server}"));
         let (address, kept) = (link.address, link.inbox.kept_bytes());
         if matches!(failure, LinkFailure::Garbage(garbage) if garbage.is_too_long()) && link.dialled.is_some()
         {
@@ -579,28 +576,28 @@ impl QuorumPort {
         }
         match failure {
             LinkFailure::Ended | LinkFailure::Broken(_) => {
-                log::info!("learner connection with {who} at {address} is down: {failure}")
+                log::info!("learner connection with {remote} at {address} is down: {failure}")
             }
             LinkFailure::Garbage(_) | LinkFailure::Crowded(_) => {
                 self.troubles.garbage += 1;
                 log::error!(
-                    "closing the learner connection with {who} at {address}: {failure} ({kept} bytes buffered). No data is lost; if this repeats, check that it is a member with the same sslQuorum and jute.maxbuffer"
+                    "closing the learner connection with {remote} at {address}: {failure} ({kept} bytes buffered). No data is lost; if this repeats, check that it is a member with the same sslQuorum and jute.maxbuffer"
                 );
             }
             LinkFailure::Overflow(_) => {
                 self.troubles.overflows += 1;
-                log::error!("closing the learner connection with {who} at {address}: {failure}");
+                log::error!("closing the learner connection with {remote} at {address}: {failure}");
             }
             LinkFailure::Transfer(_) | LinkFailure::Snapshot(_) => {
                 self.troubles.failed_transfers += 1;
-                log::error!("closing the learner connection with {who} at {address}: {failure}");
+                log::error!("closing the learner connection with {remote} at {address}: {failure}");
             }
         }
         self.close(id, context);
         context.events.push(Event::Down { link: id });
     }
 
-    /// Closes all, so that no thread goes on reading for a server that has ended.
+    /// Closes all links at shutdown, which also ends their helper threads.
     pub(super) fn close_all(&mut self, context: &mut LinkContext) {
         while let Some(id) = self.links.keys().next().copied() {
             self.close(id, context);
@@ -677,7 +674,7 @@ fn note_queue(queues: &mut BTreeMap<ServerId, Queue>, server: ServerId, outbox: 
 }
 
 /// Sets the socket options of row Q76, and those that close the connection to a dead peer.
-fn tune(stream: &TcpStream, context: &LinkContext) -> io::Result<()> {
+fn set_socket_options(stream: &TcpStream, context: &LinkContext) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
     socket.set_keepalive(true)?;
@@ -735,7 +732,7 @@ mod tests {
             let context = LinkContext::new(options).expect("an epoll");
             let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
             let stream = TcpStream::connect(listener.local_addr().expect("bound")).expect("a connection");
-            tune(&stream, &context).expect("Linux has these");
+            set_socket_options(&stream, &context).expect("Linux has these");
             let socket = socket2::SockRef::from(&stream);
             assert_eq!(socket.tcp_user_timeout().expect("an option"), Some(expected));
             assert!(socket.keepalive().expect("an option"));

@@ -15,8 +15,9 @@ use std::{
 };
 use zkfast_config::limits;
 
-/// Appends the next bytes to the buffer, some [`limits::STREAM_PIECE_BYTES`] and a record at most; true while there is
-/// more to come. It runs on a thread of its own and may block on files; it is dropped early if the link goes down.
+/// Appends the next *piece* to the buffer: about [`limits::STREAM_PIECE_BYTES`], and at most one record more.
+/// Returns whether more follows. It runs on its own thread and may block on files. It is dropped early if the
+/// link closes.
 pub type Source = Box<dyn FnMut(&mut Vec<u8>) -> io::Result<bool> + Send>;
 
 /// The output currently available from a stream.
@@ -33,13 +34,13 @@ pub(super) struct StreamEnd {
     starved: Arc<AtomicBool>,
 }
 
-/// Starts to read.
-pub(super) fn start(source: Source, threads: &Everywhere, waker: &Waker) -> io::Result<StreamEnd> {
+/// Starts the thread that runs `source`.
+pub(super) fn start(source: Source, helper_cpus: &Everywhere, waker: &Waker) -> io::Result<StreamEnd> {
     let (sender, items) = sync_channel(limits::STREAM_PIECES);
     let starved = Arc::new(AtomicBool::new(false));
     let producer = Producer { sender, starved: Arc::clone(&starved), waker: WakeAtEnd(waker.clone()) };
     // At a lower priority, a learner would never catch up with the writes on a busy host.
-    threads.spawn("stream", move || producer.run(source))?;
+    helper_cpus.spawn("stream", move || producer.run(source))?;
     Ok(StreamEnd { items, starved })
 }
 
@@ -49,7 +50,8 @@ impl StreamEnd {
         if let Some(produced) = self.take()? {
             return Ok(produced);
         }
-        // Announce the wait, then look once more: either this look sees the piece, or the thread sees the flag.
+        // Set the flag, then check the channel again: either this check finds the piece, or the thread sees
+        // the flag.
         self.starved.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
         Ok(self.take()?.unwrap_or(Produced::NotYet))
