@@ -13,7 +13,7 @@ use crate::{
 use std::{
     fs::File,
     io::{self, Write},
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::mpsc::{self, Receiver, RecvTimeoutError},
     thread,
     time::Duration,
@@ -22,14 +22,15 @@ use zkfast_config::{
     calendar::{self, date_time},
     limits,
 };
+use zkfast_storage::private;
 use zkfast_wire::{Id, acl::address_text};
 
 /// The delay before a failed write is retried.
-const REST: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long the end of the process waits for the last lines.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long lines gather before they are written. A thread that waits for the next line must be woken for it, and the core that has
-/// the line pays for that: 200 times a second at most.
+/// Lines are collected for this time before they are written. A client core pays a system call to wake the
+/// idle audit thread, and this delay limits the wake-ups to 200 a second.
 const BATCH_WINDOW: Duration = Duration::from_millis(5);
 /// Lines are written together up to so many bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -40,21 +41,18 @@ const CHUNK_BYTES: usize = 64 * 1024;
 pub struct AuditLog {
     sender: AuditSender,
     has_started: bool,
-    /// Ends with the thread.
+    /// Disconnects when the audit thread ends.
     ended: Receiver<()>,
 }
 
 impl AuditLog {
-    /// Begins to write to `path`, after what is there.
-    ///
-    /// # Errors
-    /// The file cannot be opened, or no thread can be had.
+    /// Starts the audit thread, which appends to the file at `path`.
     pub fn start(path: PathBuf) -> io::Result<Self> {
-        let file = open(&path)?;
+        let file = private::append(&path)?;
         let (sender, receiver) = audit_lane(limits::AUDIT_LINES);
         let (end, ended) = mpsc::channel::<()>();
         let mut writer =
-            AuditWriter { path, file, text: Vec::new(), date: String::new(), server: user_name() };
+            AuditWriter { path, file, text: Vec::new(), date: String::new(), server_user: user_name() };
         thread::Builder::new().name("audit".to_owned()).spawn(move || {
             memory::stay_small();
             writer.run(&receiver);
@@ -68,13 +66,13 @@ impl AuditLog {
         self.sender.clone()
     }
 
-    /// The server serves.
+    /// Logs that the server has started.
     pub fn started(&mut self) {
         self.has_started = true;
         self.sender.record(AuditEvent::of_server(Audited::ServerStart, AuditResult::Success));
     }
 
-    /// The server was asked to stop.
+    /// Logs that the server was asked to stop.
     pub fn stops(&self) {
         self.sender.record(AuditEvent::of_server(Audited::ServerStop, AuditResult::Invoked));
     }
@@ -93,10 +91,6 @@ impl Drop for AuditLog {
     }
 }
 
-fn open(path: &Path) -> io::Result<File> {
-    zkfast_storage::private::append(path)
-}
-
 struct AuditWriter {
     path: PathBuf,
     file: File,
@@ -105,7 +99,7 @@ struct AuditWriter {
     /// The formatted timestamp of the current batch of lines.
     date: String,
     /// The account of this process, which Apache logs for the server's own actions.
-    server: String,
+    server_user: String,
 }
 
 impl AuditWriter {
@@ -117,7 +111,9 @@ impl AuditWriter {
             while let Some(order) = next {
                 self.report_lost(receiver.take_lost());
                 match order {
-                    AuditOrder::Line(event) => put_line(&mut self.text, &self.date, &event, &self.server),
+                    AuditOrder::Line(event) => {
+                        put_line(&mut self.text, &self.date, &event, &self.server_user)
+                    }
                     AuditOrder::Reopen => {
                         self.write();
                         self.reopen();
@@ -145,7 +141,7 @@ impl AuditWriter {
         }
     }
 
-    /// Writes what waits, however long the disk takes for it.
+    /// Writes the pending lines, and retries until the disk accepts them.
     fn write(&mut self) {
         let mut written = 0;
         let mut is_reported = false;
@@ -162,9 +158,10 @@ impl AuditWriter {
                             self.path.display()
                         );
                     }
-                    thread::sleep(REST);
-                    // An operator who makes space moves the file away. What is open would keep its space.
-                    if let Ok(file) = open(&self.path) {
+                    thread::sleep(RETRY_DELAY);
+                    // An operator may free space by moving the file away. An open descriptor would keep that
+                    // space.
+                    if let Ok(file) = private::append(&self.path) {
                         self.file = file;
                     }
                 }
@@ -174,7 +171,7 @@ impl AuditWriter {
     }
 
     fn reopen(&mut self) {
-        match open(&self.path) {
+        match private::append(&self.path) {
             Ok(file) => self.file = file,
             Err(error) => {
                 log::error!("cannot reopen {}: {error}. Still logging to the old file", self.path.display());
@@ -183,15 +180,16 @@ impl AuditWriter {
     }
 }
 
-/// As Apache's class is named in its lines.
+/// The name of the logger in Apache's audit lines.
 const LOGGER: &str = "audit.Slf4jAuditLogger";
 
 fn date(now_ms: i64) -> String {
     format!("{},{:03}", date_time(now_ms), now_ms.rem_euclid(1000))
 }
 
-/// Fields that say nothing are left out, as Apache does (`AuditEvent`). It is done for every write, so nothing is put together first.
-fn put_line(out: &mut Vec<u8>, date: &str, event: &AuditEvent, server: &str) {
+/// Appends the line of an event. Fields without a value are left out, as in Apache (`AuditEvent`). This runs
+/// for every write, so it appends directly to `out`.
+fn put_line(out: &mut Vec<u8>, date: &str, event: &AuditEvent, server_user: &str) {
     let (level, result) = match event.result {
         AuditResult::Success => ("INFO", "success"),
         AuditResult::Failure => ("ERROR", "failure"),
@@ -206,7 +204,7 @@ fn put_line(out: &mut Vec<u8>, date: &str, event: &AuditEvent, server: &str) {
         put_users(out, &client.identities);
         put_field(out, "ip", &address_text(client.address));
     } else {
-        put_field(out, "user", server);
+        put_field(out, "user", server_user);
     }
     put_field(out, "operation", event.operation.name());
     let more = [
@@ -243,7 +241,7 @@ fn put_clean(out: &mut Vec<u8>, value: &str) {
 /// Appends the client's authenticated identities, comma-separated (`AuthUtil.getUsers`): the user name of a digest, the whole
 /// id otherwise.
 fn put_users(out: &mut Vec<u8>, identities: &[Id<'_>]) {
-    let name = |id: &Id<'_>| match &*id.scheme {
+    let name_length = |id: &Id<'_>| match &*id.scheme {
         "digest" => id.id.find(':').unwrap_or(id.id.len()),
         // These are not authentication schemes.
         "super" | "world" | "auth" => 0,
@@ -251,7 +249,7 @@ fn put_users(out: &mut Vec<u8>, identities: &[Id<'_>]) {
     };
     let mut is_first = true;
     for id in identities {
-        let name = &id.id[..name(id)];
+        let name = &id.id[..name_length(id)];
         if name.trim().is_empty() {
             continue;
         }
@@ -304,7 +302,7 @@ mod tests {
         String::from_utf8(out).expect("text")
     }
 
-    /// O107. Danger: a node's name writes a line that never happened.
+    /// O107. Danger: a znode's name forges an audit line.
     #[test]
     fn a_line_has_apache_s_fields_and_is_one_line() {
         let text = line(&create("/a\n\tresult=x"));
@@ -319,7 +317,7 @@ mod tests {
         assert!(stop.ends_with(": user=zookeeper\toperation=serverStop\tresult=invoked\n"), "{stop}");
     }
 
-    /// Danger: a log that was moved away is written on under its new name, or lines between two files are lost.
+    /// Danger: after a rotation, lines still go to the old file, or are lost between the two files.
     #[test]
     fn audit_log_is_reopened_after_rotation() {
         let home = tempfile::tempdir().expect("temporary directory");

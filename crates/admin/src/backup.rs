@@ -1,19 +1,21 @@
 //! The commands `snapshot` and `restore` (O102, O103), with Apache's order of refusals and its status codes.
 //!
-//! hyper drops a request's future when its client hangs up. So once a command is admitted it runs in a task of its own, to its end.
-//! A restore that was dropped after it had written the new snapshot would leave the server running on the old state, and the next
-//! start would lose every write since.
+//! [`Job`] checks the caller and writes the audit lines, also for the other administrative commands.
+//!
+//! hyper drops a request's future when its client disconnects, so an admitted command runs to its end in a
+//! task of its own. A restore that was dropped after it had written the new snapshot would leave the server
+//! running on the old state, and the next start would lose every write since.
 
 use super::{
     Service, commands,
-    content::{Answer, BodyReader, Content, json, stream},
+    content::{Answer, BodyReader, Content, HandlerResult, json, json_error, stream},
     guard::HttpCall,
     rate_limit::RateLimit,
     restore::{self, Restored},
 };
 use crate::{
     metrics::four_letter::Word,
-    reply::{refusal, success},
+    reply::success,
     runtime::{
         audit::{AuditEvent, AuditResult, Audited, AuditedClient},
         read_handle::{ReadHandle, ReadHandleKind},
@@ -27,6 +29,7 @@ use hyper::{
 };
 use serde::Serialize;
 use std::{
+    fmt::Display,
     io::{self, Write},
     path::PathBuf,
     sync::Arc,
@@ -51,27 +54,28 @@ pub struct BackupOptions {
     pub snapshot: SnapshotOptions,
     /// The configuration of this server's tree.
     pub tree: TreeConfig,
-    /// Whether it is one of several.
+    /// Whether this server is a member of an ensemble.
     pub is_member: bool,
-    /// How it starts over.
+    /// Restarts the process after a restore.
     pub begin_anew: BeginAnew,
 }
 
 /// The rate limits of snapshots and restores. At most one of each runs at a time.
 #[derive(Debug)]
-pub(crate) struct Paces {
+pub(crate) struct BackupLimits {
     snapshot: RateLimit,
     restore: RateLimit,
     snapshotting: Arc<Mutex<()>>,
     restoring: Arc<Mutex<()>>,
 }
 
-impl Paces {
-    /// Apache reads the interval for snapshots in microseconds (`Commands.SnapshotCommand`). An operator who takes one every minute can do
-    /// that here, too.
+impl BackupLimits {
+    /// Apache reads the interval for snapshots in microseconds (`Commands.SnapshotCommand`). This server does
+    /// the same, so that a script that takes a snapshot every minute keeps working.
     ///
-    /// Only a restore that succeeded counts, and that restarts the server: `is_restored` says that this start follows one.
-    pub(crate) fn of(keys: &AdminKeys, is_restored: bool) -> Self {
+    /// Only a successful restore counts, and it restarts the server. `is_restored` is set after such a
+    /// restart.
+    pub(crate) fn new(keys: &AdminKeys, is_restored: bool) -> Self {
         let interval = Duration::from_millis(keys.restore_interval_ms.into());
         let restore = RateLimit::new(interval);
         if is_restored {
@@ -89,13 +93,13 @@ impl Paces {
 /// How long the pipeline may take to stop, and the log to be closed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pieces of a body on their way between the socket and the disk.
+/// The most pieces of a body that are queued between the socket and the disk.
 pub(crate) const PIECES: usize = 4;
 
-/// Where an upload waits. A start removes files of such names.
+/// The temporary file of an upload. The server deletes files with such names at startup.
 const UPLOAD: &str = "writing-snapshot.upload";
 
-/// One command of one caller, for its answer, the log and the audit log.
+/// An administrator's command in progress. It builds the response, the log lines and the audit lines.
 pub(crate) struct Job {
     service: Arc<Service>,
     operation: Audited,
@@ -105,10 +109,7 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Checks that the caller is an administrator. `session` is the session on which the command acts.
-    ///
-    /// # Errors
-    /// The refusal to send.
+    /// Checks that the caller is an administrator. The error is the response to send.
     pub(crate) async fn admit(
         call: HttpCall<'_>,
         operation: Audited,
@@ -130,12 +131,12 @@ impl Job {
         let Err((status, words)) = verdict else {
             return Ok(job);
         };
-        let refusal = job.refuse(status, words.to_owned());
+        let refusal = job.refuse(status, words);
         log::warn!("Refused the command {} of {}: {words}.", operation.name(), job.caller());
-        Err(Box::new(refusal))
+        Err(refusal)
     }
 
-    /// Name and address, without the hash of a password.
+    /// The caller's name and address for a log line, without the hash of its password.
     pub(crate) fn caller(&self) -> String {
         let name = self.client.identities.iter().find_map(|id| match &*id.scheme {
             "digest" => id.id.split(':').next(),
@@ -155,15 +156,16 @@ impl Job {
         }
     }
 
-    pub(crate) fn fail(&self, status: StatusCode, error: String) -> Answer {
+    /// Logs a warning, audits the failure, and returns the response.
+    pub(crate) fn fail(&self, status: StatusCode, error: impl Display) -> Box<Answer> {
         log::warn!("The command {} of {} failed: {error}", self.operation.name(), self.caller());
         self.refuse(status, error)
     }
 
     /// Like `fail`, without a warning in the log.
-    pub(crate) fn refuse(&self, status: StatusCode, error: String) -> Answer {
+    pub(crate) fn refuse(&self, status: StatusCode, error: impl Display) -> Box<Answer> {
         self.audit(AuditResult::Failure);
-        json(status, &refusal(self.operation.name(), error))
+        Box::new(json_error(self.operation.name(), (status, error.to_string())))
     }
 
     /// Audits the success, and answers with these fields.
@@ -172,7 +174,7 @@ impl Job {
         json(StatusCode::OK, &success(self.operation.name()).append(fields))
     }
 
-    fn too_soon(&self, wait: Duration, key: &str) -> Answer {
+    fn too_soon(&self, wait: Duration, key: &str) -> Box<Answer> {
         let (name, seconds) = (self.operation.name(), wait.as_millis().div_ceil(1000).max(1) as u64);
         let error = format!("there was a {name} just now. Try again in {seconds} s; the interval is {key}");
         let mut answer = self.fail(StatusCode::TOO_MANY_REQUESTS, error);
@@ -182,41 +184,37 @@ impl Job {
 }
 
 /// Runs a command to its end, whether or not its client waits.
-pub(crate) async fn detach(name: &str, command: impl Future<Output = Answer> + Send + 'static) -> Answer {
+pub(crate) async fn detach(
+    name: &str,
+    command: impl Future<Output = HandlerResult> + Send + 'static,
+) -> HandlerResult {
     let ended = tokio::spawn(command).await;
-    ended.unwrap_or_else(|error| json(StatusCode::INTERNAL_SERVER_ERROR, &refusal(name, error.to_string())))
+    ended.map_err(|error| json_error(name, (StatusCode::INTERNAL_SERVER_ERROR, error.to_string())))?
 }
 
 /// Writes a snapshot now, and sends it unless the parameter `streaming` is false.
-pub(crate) async fn snapshot(call: HttpCall<'_>) -> Answer {
+pub(crate) async fn snapshot(call: HttpCall<'_>) -> HandlerResult {
     const NAME: &str = "snapshot";
     let HttpCall { service, query, .. } = call;
     let streaming = query.get("streaming").is_none_or(|text| text.eq_ignore_ascii_case("true"));
-    let job = match Job::admit(call, Audited::Snapshot, None).await {
-        Ok(job) => job,
-        Err(answer) => return *answer,
-    };
+    let job = Job::admit(call, Audited::Snapshot, None).await?;
     if !service.keys.may_snapshot {
-        return job.fail(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled is false".to_owned());
+        return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled is false"));
     }
-    let now = Instant::now();
-    if !service.paces.snapshot.allows(now) {
+    let (limits, now) = (&service.backup_limits, Instant::now());
+    if !limits.snapshot.allows(now) {
         service.setup.registry.backup().snapshots_limited.increment();
-        return job
-            .too_soon(service.paces.snapshot.wait(now), "a thousandth of admin.rateLimiterIntervalInMS");
+        return Err(job.too_soon(limits.snapshot.wait(now), "a thousandth of admin.rateLimiterIntervalInMS"));
     }
-    // A client that hangs up here leaves nothing, so abandoned snapshots cannot pile up.
-    let turn = Arc::clone(&service.paces.snapshotting).lock_owned().await;
+    // A client that disconnects during this wait leaves no task, so abandoned snapshots cannot pile up.
+    let lock = Arc::clone(&limits.snapshotting).lock_owned().await;
     detach(NAME, async move {
         let written = write_snapshot(&job.service).await;
-        drop(turn);
-        let (zxid, export) = match written {
-            Ok(written) => written,
-            Err(error) => {
-                job.service.setup.registry.backup().snapshot_errors.increment();
-                return job.fail(StatusCode::INTERNAL_SERVER_ERROR, error);
-            }
-        };
+        drop(lock);
+        let (zxid, export) = written.map_err(|error| {
+            job.service.setup.registry.backup().snapshot_errors.increment();
+            job.fail(StatusCode::INTERNAL_SERVER_ERROR, error)
+        })?;
         let (bytes, sending) = (export.bytes, if streaming { ", as a download" } else { "" });
         log::info!("Wrote snapshot {zxid} ({bytes} bytes) for {}{sending}.", job.caller());
         job.audit(AuditResult::Success);
@@ -225,7 +223,7 @@ pub(crate) async fn snapshot(call: HttpCall<'_>) -> Answer {
         let headers = answer.headers_mut();
         headers.insert("last_zxid", HeaderValue::from_str(&zxid.to_string()).expect("hexadecimal"));
         headers.insert("snapshot_size", bytes.into());
-        answer
+        Ok(answer)
     })
     .await
 }
@@ -261,46 +259,41 @@ struct RestoreFields {
 }
 
 /// Receives a snapshot, and restarts the process with it.
-pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
+pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> HandlerResult {
     const NAME: &str = "restore";
     let service = call.service;
-    let job = match Job::admit(call, Audited::Restore, None).await {
-        Ok(job) => job,
-        Err(answer) => return *answer,
-    };
+    let job = Job::admit(call, Audited::Restore, None).await?;
     if !service.keys.may_restore {
-        return job.fail(StatusCode::SERVICE_UNAVAILABLE, "admin.restore.enabled is false".to_owned());
+        return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, "admin.restore.enabled is false"));
     }
     if service.setup.backup.is_member {
         let words = "this server is a member of an ensemble, whose others would have another history; \
                      zkfast restore makes the data directories of an ensemble";
-        return job.fail(StatusCode::SERVICE_UNAVAILABLE, words.to_owned());
+        return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, words));
     }
     if body.is_end_stream() {
-        return job.fail(StatusCode::BAD_REQUEST, "there is no snapshot in the request".to_owned());
+        return Err(job.fail(StatusCode::BAD_REQUEST, "there is no snapshot in the request"));
     }
-    let (counters, wait) = (service.setup.registry.backup(), service.paces.restore.wait(Instant::now()));
+    let (counters, limits) = (service.setup.registry.backup(), &service.backup_limits);
+    let wait = limits.restore.wait(Instant::now());
     if !wait.is_zero() {
         counters.restores_limited.increment();
-        return job.too_soon(wait, "admin.rateLimiterIntervalInMS");
+        return Err(job.too_soon(wait, "admin.rateLimiterIntervalInMS"));
     }
-    let Ok(turn) = Arc::clone(&service.paces.restoring).try_lock_owned() else {
+    let Ok(lock) = Arc::clone(&limits.restoring).try_lock_owned() else {
         counters.restores_limited.increment();
         let error = "another restore is in progress. Try again if it fails, or admin.rateLimiterIntervalInMS after it";
-        return job.fail(StatusCode::TOO_MANY_REQUESTS, error.to_owned());
+        return Err(job.fail(StatusCode::TOO_MANY_REQUESTS, error));
     };
     detach(NAME, async move {
         let (service, begun) = (&job.service, Instant::now());
-        let restored = match install(service, body).await {
-            Ok(restored) => restored,
-            Err(error) => {
-                service.setup.registry.backup().restore_errors.increment();
-                return job.fail(StatusCode::INTERNAL_SERVER_ERROR, error);
-            }
-        };
-        // This process restores nothing more.
-        std::mem::forget(turn);
-        // Before the restart, which closes both logs.
+        let restored = install(service, body).await.map_err(|error| {
+            service.setup.registry.backup().restore_errors.increment();
+            job.fail(StatusCode::INTERNAL_SERVER_ERROR, error)
+        })?;
+        // The lock stays held, so that no other restore runs before the restart.
+        std::mem::forget(lock);
+        // Log and audit now, because the restart closes both logs.
         log::info!(
             "Restored snapshot {} with {} znodes in {} ms for {}. The server restarts at zxid {}; all sessions end.",
             restored.zxid,
@@ -313,12 +306,12 @@ pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> Answer {
         if let Err(why) = stop_serving(&service.setup.backup.begin_anew).await {
             let error = format!("{why}; it has the restored state when it starts again");
             log::warn!("The restore needs a restart: {error}.");
-            return json(StatusCode::INTERNAL_SERVER_ERROR, &refusal(NAME, error));
+            return Err(json_error(NAME, (StatusCode::INTERNAL_SERVER_ERROR, error)).into());
         }
         let mut answer = json(StatusCode::OK, &success(NAME).append(RestoreFields { last_zxid: restored.zxid.0 }));
-        // A thread that waits for the end of the connections need not wait for long.
+        // The restart waits for open HTTP connections, so close this one after the response.
         answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        answer
+        Ok(answer)
     })
     .await
 }
@@ -338,7 +331,8 @@ async fn install(service: &Service, body: Incoming) -> Result<Restored, String> 
     let restoring = move || {
         // Capture the whole `Upload`, so that the file is removed when this closure ends.
         let upload = upload;
-        // Other programs in the container would make the kernel kill the server for a second tree.
+        // Count the memory of the container's other programs, or a second tree could get the server
+        // OOM-killed.
         let unavailable = limit_bytes.saturating_sub(zkfast_config::available_memory().unwrap_or(u64::MAX));
         restore::check_size(&upload.0, limit_bytes, taken_bytes.max(unavailable))?;
         restore::restore(&upload.0, &dirs, tree, options, last)
@@ -346,8 +340,8 @@ async fn install(service: &Service, body: Incoming) -> Result<Restored, String> 
     tokio::task::spawn_blocking(restoring).await.map_err(|error| error.to_string())?
 }
 
-/// Writes made before the server has stopped belong to the old state and are discarded with it. So the restore is not reported
-/// as complete before then.
+/// Requests the restart, and waits until the server has stopped serving. Writes until then belong to the old
+/// state and are discarded with it, so the restore must not be reported as complete earlier.
 async fn stop_serving(begin_anew: &BeginAnew) -> Result<(), String> {
     let (sender, stopped) = oneshot::channel();
     begin_anew(Box::new(move || {
@@ -360,7 +354,7 @@ async fn stop_serving(begin_anew: &BeginAnew) -> Result<(), String> {
     }
 }
 
-/// Writes what comes into a file.
+/// Writes the request's body to the upload's file.
 async fn receive(mut body: Incoming, upload: &Upload, idle: Duration) -> io::Result<()> {
     let path = upload.0.clone();
     let (pieces, mut waiting) = mpsc::channel::<bytes::Bytes>(PIECES);
@@ -381,12 +375,12 @@ async fn receive(mut body: Incoming, upload: &Upload, idle: Duration) -> io::Res
         if let Ok(piece) = frame.into_data()
             && pieces.send(piece).await.is_err()
         {
-            // The disk took no more: its error comes below.
+            // The writing thread has failed. Its error is returned below.
             break Ok(());
         }
     };
     drop(pieces);
-    // After an error too: the file must not appear after it was removed.
+    // Wait for the thread after an error too, or it could create the file after its removal.
     writing.await.map_err(io::Error::other)?.and(received)
 }
 
@@ -399,7 +393,7 @@ impl Drop for Upload {
     }
 }
 
-/// Reads a file as fast as its client takes it. No thread waits for the client.
+/// Streams a file at the pace at which the client reads it. No thread waits for the client.
 fn read_ahead(mut export: Export) -> Content {
     let (pieces, waiting) = mpsc::channel(PIECES);
     let left = export.bytes;

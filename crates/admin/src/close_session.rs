@@ -1,12 +1,12 @@
 //! The command `close_session`: ends a client's session, and so deletes its ephemerals. It is zkfast's own.
 //!
-//! The server resumes the session over a pair of sockets and closes it, as the session's client could. So any member can do it
-//! under any leader, Apache's too, and the pipeline has no second way to end a session.
+//! The server resumes the session over a socket pair and closes it, as the session's client could. So any
+//! member can do it under any leader, Apache's too, and the pipeline needs no second way to end a session.
 
 use super::{
     TIMEOUT,
     backup::{Job, detach},
-    content::Answer,
+    content::HandlerResult,
     edit,
     guard::HttpCall,
 };
@@ -27,7 +27,7 @@ use zkfast_wire::{
     ConnectRequest, ConnectResponse, Decoder, ErrorCode, ReplyHeader, Request, SessionId, Xid, Zxid, frame,
 };
 
-/// The session's timeout from its resumption on, should the close be lost.
+/// The timeout of the resumed session. It ends the session if the close request is lost.
 const SESSION_MS: i32 = 10_000;
 /// The pause before another attempt. An attempt fails if the leader changes, or another operator is closing the session.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -50,25 +50,18 @@ struct CloseFields {
 }
 
 /// `POST /commands/close_session?session=0x100000a`. Answers when the close is committed, and applied on this server.
-pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
+pub(crate) async fn answer(call: HttpCall<'_>) -> HandlerResult {
     let HttpCall { service, caller, query, .. } = call;
     let session = parse_session(query.get("session").unwrap_or_default());
-    let target = session.as_ref().ok().copied();
-    let job = match Job::admit(call, Audited::CloseSession, target).await {
-        Ok(job) => job,
-        Err(answer) => return *answer,
-    };
-    let session = match session {
-        Ok(session) => session,
-        Err(words) => return job.fail(StatusCode::BAD_REQUEST, format!("the parameter session: {words}")),
-    };
+    let job = Job::admit(call, Audited::CloseSession, session.as_ref().ok().copied()).await?;
+    let session = session
+        .map_err(|words| job.fail(StatusCode::BAD_REQUEST, format!("the parameter session: {words}")))?;
     let (service, peer) = (Arc::clone(service), caller.peer);
     detach(CLOSE_SESSION, async move {
         let password = fastrand::u128(..).to_le_bytes();
         let reservation = Arc::new(SessionReservation { session, password });
-        if let Err(words) = service.run_task(OperatorTask::Reserve(Arc::downgrade(&reservation))).await {
-            return job.fail(StatusCode::SERVICE_UNAVAILABLE, words);
-        }
+        let reserved = service.run_task(OperatorTask::Reserve(Arc::downgrade(&reservation))).await;
+        reserved.map_err(|words| job.fail(StatusCode::SERVICE_UNAVAILABLE, words))?;
         let (deadline, mut was_sent) = (Instant::now() + TIMEOUT, false);
         while Instant::now() < deadline {
             let socket = edit::connect(&service.setup.inquire, peer, None, true);
@@ -76,15 +69,15 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
             match (attempt.ok().and_then(Result::ok), was_sent) {
                 (Some(CloseAttempt::Replied(ErrorCode::OK)), _) | (Some(CloseAttempt::Unknown), true) => {
                     log::info!("Closed session {session} and deleted its ephemerals, as {} asked.", job.caller());
-                    return job.succeed(CloseFields { session: session.to_string() });
+                    return Ok(job.succeed(CloseFields { session: session.to_string() }));
                 }
                 (Some(CloseAttempt::Replied(code)), _) => {
                     let words = format!("the leader refused to close session {session}: {}", code.name());
-                    return job.fail(StatusCode::SERVICE_UNAVAILABLE, words);
+                    return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, words));
                 }
                 // No warning: the command line asks each member in turn, because only one has a local session.
                 (Some(CloseAttempt::Unknown), false) => {
-                    return job.refuse(StatusCode::NOT_FOUND, format!("there is no session {session}"));
+                    return Err(job.refuse(StatusCode::NOT_FOUND, format!("there is no session {session}")));
                 }
                 (Some(CloseAttempt::Unanswered), _) => was_sent = true,
                 (None, _) => {}
@@ -96,12 +89,12 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
              leader",
             TIMEOUT.as_secs()
         );
-        job.fail(StatusCode::GATEWAY_TIMEOUT, words)
+        Err(job.fail(StatusCode::GATEWAY_TIMEOUT, words))
     })
     .await
 }
 
-/// Sends both requests at once, and reads their replies.
+/// Sends the handshake that resumes the session together with the close request, and reads both replies.
 fn resume_and_close(
     mut socket: UnixStream,
     session: SessionId,

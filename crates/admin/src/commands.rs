@@ -1,4 +1,5 @@
-//! The commands of the AdminServer (rows O89 to O101): a status snapshot of the server in, Apache's fields out. Pure.
+//! The commands of the AdminServer (rows O89 to O101). Each turns a status snapshot into Apache's JSON
+//! fields.
 
 pub(crate) use crate::metrics::readiness::NOT_SERVING;
 use crate::metrics::{
@@ -23,7 +24,7 @@ type CommandFields = Result<Value, &'static str>;
 
 /// The server state available to a command.
 pub struct Facts<'a> {
-    /// The server as [`Command::word`] needs it.
+    /// The status snapshot, with the parts that [`Command::word`] needs.
     pub status: &'a StatusSnapshot,
     /// `zoo.cfg`, without secrets; empty without one.
     pub configuration: &'a str,
@@ -46,11 +47,11 @@ pub struct Files {
 
 /// One command.
 pub struct Command {
-    /// Its name first, then those that mean the same.
+    /// The command's name, then its aliases.
     pub names: &'static [&'static str],
     /// The equivalent four-letter command, with the same server state and side effect.
     pub word: Word,
-    /// Whether it is answered while the server has no role.
+    /// Whether the command works while the server is not serving.
     answers_always: bool,
     /// Whether the response includes information about files.
     pub(crate) reads_disk: bool,
@@ -63,11 +64,10 @@ macro_rules! commands {
     };
 }
 
-/// Every command: its names, its word, whether a server without a role answers it, whether it reads the disk,
-/// and its fields.
+/// The columns are the fields of [`Command`]: `names`, `word`, `answers_always`, `reads_disk` and `fields`.
 pub(crate) const COMMANDS: &[Command] = commands! {
     ["configuration", "conf", "config"], Ruok, false, false, configuration;
-    ["connection_stat_reset", "crst"], Crst, false, false, nothing;
+    ["connection_stat_reset", "crst"], Crst, false, false, no_fields;
     ["connections", "cons"], Cons, false, false, |facts| object(connections(facts.status, false));
     ["dirs"], Ruok, false, true, dirs;
     ["dump"], Dump, false, false, dump;
@@ -79,43 +79,37 @@ pub(crate) const COMMANDS: &[Command] = commands! {
     ["last_snapshot", "lsnp"], Ruok, false, true, last_snapshot;
     ["leader", "lead"], Ruok, false, false, leader;
     ["monitor", "mntr"], Mntr, false, false, monitor;
-    ["observer_connection_stat_reset", "orst"], Ruok, false, false, nothing;
+    ["observer_connection_stat_reset", "orst"], Ruok, false, false, no_fields;
     ["observers", "obsr"], Ruok, false, false, observers;
-    ["ruok"], Ruok, false, false, nothing;
+    ["ruok"], Ruok, false, false, no_fields;
     ["server_stats", "srvr"], Srvr, false, true, |facts| object(server_stats(facts));
     ["set_trace_mask", "stmk"], Stmk, true, false, trace_mask;
-    ["stat_reset", "srst"], Srst, false, false, nothing;
+    ["stat_reset", "srst"], Srst, false, false, no_fields;
     ["stats", "stat"], Stat, false, true, stats;
     ["system_properties", "sysp"], Ruok, true, false, system_properties;
     ["voting_view"], Ruok, false, false, voting_view;
-    ["watch_summary", "wchs"], Wchs, false, false, nothing;
-    ["watches", "wchc"], Wchc, false, false, nothing;
-    ["watches_by_path", "wchp"], Wchp, false, false, nothing;
+    ["watch_summary", "wchs"], Wchs, false, false, no_fields;
+    ["watches", "wchc"], Wchc, false, false, no_fields;
+    ["watches_by_path", "wchp"], Wchp, false, false, no_fields;
     ["zabstate"], Ruok, false, false, zab_state;
 };
 
-/// Commands that are more than a status snapshot of the server (`backup`).
-pub(crate) const BACKUPS: [&str; 2] = ["restore", "snapshot"];
-
 impl Command {
-    /// The command that one of its names stands for.
+    /// Finds a command by its name or an alias.
     pub fn find(name: &str) -> Option<&'static Self> {
         COMMANDS.iter().find(|command| command.names.contains(&name))
     }
 
-    /// The command's side effect.
-    pub fn act(&self) -> Act {
-        self.word.act()
-    }
-
-    /// Whether its answer has a row for each connection, session or watch. `listings` prints those; watches are printed only there.
+    /// Whether the reply has a row for each connection, session or watch. `listings.rs` prints such replies.
+    /// It also builds the fields of the three watch commands.
     pub(crate) fn is_listing(&self) -> bool {
         matches!(self.word.needs(), Needs::Connections | Needs::Sessions | Needs::Watches)
     }
 
-    /// Whether it names znodes or sessions, or changes the server. It is then no more public than its word.
+    /// Whether the command shows znodes or sessions, or changes the server. A caller may then run it only if
+    /// it may run the equivalent four-letter command.
     pub(crate) fn is_guarded(&self) -> bool {
-        matches!(self.word, Word::Cons | Word::Dump | Word::Wchc | Word::Wchp) || self.act() != Act::None
+        matches!(self.word, Word::Cons | Word::Dump | Word::Wchc | Word::Wchp) || self.word.act() != Act::None
     }
 
     /// The whole reply.
@@ -136,7 +130,7 @@ fn one_field(name: &str, value: impl Into<Value>) -> CommandFields {
     Ok(Value::from_iter([(name, value)]))
 }
 
-fn nothing(_: &Facts<'_>) -> CommandFields {
+fn no_fields(_: &Facts<'_>) -> CommandFields {
     Ok(Value::Null)
 }
 
@@ -265,7 +259,7 @@ fn trace_mask(facts: &Facts<'_>) -> CommandFields {
 }
 
 fn hash(facts: &Facts<'_>) -> CommandFields {
-    /// That of Apache 3.9.
+    /// The digest version of Apache 3.9.
     const DIGEST_VERSION: u32 = 2;
     #[derive(Serialize)]
     struct Digest {
@@ -321,7 +315,7 @@ fn monitor(facts: &Facts<'_>) -> CommandFields {
     Ok(catalog::lines(facts.status).into_iter().map(|(name, value)| (name, json(value))).collect())
 }
 
-/// With four decimals at most, as `mntr` has it.
+/// Rounds to four decimals, as `mntr` does.
 fn rounded(number: f64) -> f64 {
     decimal(number).parse().unwrap_or_default()
 }
@@ -357,7 +351,7 @@ fn observers(facts: &Facts<'_>) -> CommandFields {
             queued_packets_size: link.queued_bytes,
             packets_received: link.traffic.packets_received,
             packets_sent: link.traffic.packets_sent,
-            // Apache counts the learner's requests apart. Here they are among the packets.
+            // Apache counts a learner's requests separately. Here they count as packets.
             requests: 0,
             last_zxid: -1,
         })
@@ -373,7 +367,7 @@ struct BufferSizes {
     max_buffer_size: i64,
 }
 
-fn sizes([last_buffer_size, min_buffer_size, max_buffer_size]: [i64; 3]) -> BufferSizes {
+fn buffer_sizes([last_buffer_size, min_buffer_size, max_buffer_size]: [i64; 3]) -> BufferSizes {
     BufferSizes { last_buffer_size, min_buffer_size, max_buffer_size }
 }
 
@@ -423,7 +417,7 @@ fn server_stats(facts: &Facts<'_>) -> ServerFields {
             packets_sent: status.totals.sent(),
             packets_received: status.totals.received(),
             fsync_threshold_exceed_count: status.totals.count("fsync_threshold_exceed_count"),
-            client_response_stats: sizes(status.response_bytes),
+            client_response_stats: buffer_sizes(status.response_bytes),
             provider_null: false,
             server_state: server_state(status.mode, status.quorum.as_ref()),
             outstanding_requests: status.outstanding,
@@ -439,8 +433,8 @@ fn server_stats(facts: &Facts<'_>) -> ServerFields {
             non_mtlsremote_conn_count: 0,
             non_mtlslocal_conn_count: 0,
         },
-        client_response: sizes(status.response_bytes),
-        proposal_stats: (status.mode == Mode::Leader).then(|| sizes(status.record_bytes)),
+        client_response: buffer_sizes(status.response_bytes),
+        proposal_stats: (status.mode == Mode::Leader).then(|| buffer_sizes(status.record_bytes)),
         node_count: status.znodes,
         connections: None,
     }
@@ -450,11 +444,11 @@ fn stats(facts: &Facts<'_>) -> CommandFields {
     object(ServerFields { connections: Some(connections(facts.status, true)), ..server_stats(facts) })
 }
 
-/// The equivalent of Java's system properties: the facts of the machine, and the lines of `zoo.cfg` that Apache's parser
-/// makes such properties.
+/// The equivalent of Java's system properties: the JVM's standard properties, and the lines of `zoo.cfg` that
+/// Apache turns into system properties.
 fn system_properties(facts: &Facts<'_>) -> CommandFields {
-    let is_java_s = |name: &str| ["java.", "os.", "user."].iter().any(|family| name.starts_with(family));
-    let own = environment::entries().into_iter().filter(|(name, _)| is_java_s(name));
+    let is_standard = |name: &str| ["java.", "os.", "user."].iter().any(|family| name.starts_with(family));
+    let own = environment::entries().into_iter().filter(|(name, _)| is_standard(name));
     let own = own.map(|(name, value)| (name.to_owned(), value));
     let lines = facts.configuration.lines().filter_map(|line| line.split_once('='));
     let properties =
@@ -464,7 +458,7 @@ fn system_properties(facts: &Facts<'_>) -> CommandFields {
         .collect())
 }
 
-/// The members as the ensemble's configuration has them.
+/// The members in the ensemble's current configuration.
 fn members(quorum: &QuorumStatus) -> Ensemble {
     Ensemble::parse(&quorum.membership).unwrap_or_default()
 }
@@ -473,7 +467,7 @@ fn host_port(host: &str, port: u16) -> String {
     HostPort { host: host.to_owned(), port }.to_string()
 }
 
-/// Where a member's clients connect: its line says it, or this server's own port.
+/// The client address in a member's `server.N` line. Without one, only this server's own port is known.
 fn client_address(member: &Member, status: &StatusSnapshot) -> String {
     match &member.client {
         Some(client) => client.to_string(),

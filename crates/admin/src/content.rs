@@ -1,5 +1,6 @@
-//! Answers over HTTP, and their bodies: whole, or piece by piece from a file.
+//! HTTP responses, and their bodies: complete in memory, or streamed in pieces.
 
+use crate::reply::refusal;
 use http_body_util::Full;
 use hyper::{
     Response, StatusCode,
@@ -25,19 +26,19 @@ pub(crate) struct BodyReader<F> {
     /// Fills an empty buffer, and leaves it empty at the end.
     source: Option<F>,
     buffer: Vec<u8>,
-    at: usize,
+    sent_bytes: usize,
 }
 
 impl<F: FnMut(&mut Vec<u8>) -> io::Result<()> + Send + 'static> BodyReader<F> {
     pub(crate) const fn new(source: F) -> Self {
-        Self { source: Some(source), buffer: Vec::new(), at: 0 }
+        Self { source: Some(source), buffer: Vec::new(), sent_bytes: 0 }
     }
 
     /// The next piece. `None` after the end or an error.
     pub(crate) async fn next(&mut self) -> Option<io::Result<Bytes>> {
-        if self.at == self.buffer.len() {
+        if self.sent_bytes == self.buffer.len() {
             let (mut source, mut buffer) = (self.source.take()?, std::mem::take(&mut self.buffer));
-            self.at = 0;
+            self.sent_bytes = 0;
             buffer.clear();
             let read = move || {
                 // A long body keeps the blocking threads alive, with the memory of their earlier tasks.
@@ -51,8 +52,8 @@ impl<F: FnMut(&mut Vec<u8>) -> io::Result<()> + Send + 'static> BodyReader<F> {
                 Err(error) => return Some(Err(error.into())),
             }
         }
-        let piece = &self.buffer[self.at..self.buffer.len().min(self.at + PIECE_BYTES)];
-        self.at += piece.len();
+        let piece = &self.buffer[self.sent_bytes..self.buffer.len().min(self.sent_bytes + PIECE_BYTES)];
+        self.sent_bytes += piece.len();
         Some(Ok(Bytes::copy_from_slice(piece)))
     }
 }
@@ -74,18 +75,30 @@ pub(crate) fn whole_with<P: Send + 'static>(bytes: Vec<u8>, permit: P) -> Conten
 /// An HTTP response.
 pub type Answer = Response<Content>;
 
+/// A handler's response to a request that it has carried out, or to one that it has refused.
+pub(crate) type HandlerResult = Result<Answer, Box<Answer>>;
+
+/// The status code and the message of a failed request.
+pub(crate) struct HttpError(pub(crate) StatusCode, pub(crate) String);
+
+impl<M: Into<String>> From<(StatusCode, M)> for HttpError {
+    fn from((status, message): (StatusCode, M)) -> Self {
+        Self(status, message.into())
+    }
+}
+
 /// The body of a response.
 pub enum Content {
-    /// All of it.
+    /// A body that is complete in memory.
     Whole(Full<Bytes>),
-    /// As it is read; an error ends the connection.
+    /// A file that is sent while it is read. A read error closes the connection.
     Pieces {
         /// The chunks still to be sent.
         waiting: Receiver<io::Result<Bytes>>,
-        /// How much of it, bytes.
+        /// The bytes still to be sent.
         left: u64,
     },
-    /// As it is made, of a length that is not known. Trailers may end it.
+    /// A body of unknown length that is sent while it is generated. Trailers may end it.
     Chunks(Receiver<Frame<Bytes>>),
 }
 
@@ -121,8 +134,9 @@ impl Body for Content {
     }
 }
 
-/// Every answer is made here. No cache may store one: it has users' data, or holds only for this caller at
-/// this moment. Browsers would otherwise keep a 410 for ever, whatever login the next request has.
+/// Builds every response. No cache may store a response, because it has users' data, or is valid only for
+/// this caller at this moment. Browsers would otherwise keep a 410 for ever, whatever login the next request
+/// has.
 fn answer(status: StatusCode, kind: &'static str, content: Content) -> Answer {
     let mut answer = Response::new(content);
     *answer.status_mut() = status;
@@ -131,9 +145,13 @@ fn answer(status: StatusCode, kind: &'static str, content: Content) -> Answer {
     answer
 }
 
-/// An answer in text.
+/// A response with a text of the content type `kind`.
 pub fn text(status: StatusCode, kind: &'static str, body: String) -> Answer {
-    answer(status, kind, Content::Whole(Full::new(Bytes::from(body))))
+    answer(status, kind, Content::Whole(Full::from(body)))
+}
+
+pub(crate) fn plain_text(status: StatusCode, body: &str) -> Answer {
+    text(status, "text/plain", body.to_owned())
 }
 
 /// JSON as Apache writes it: indented, and with a final newline.
@@ -143,17 +161,22 @@ pub(crate) fn json_bytes(reply: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-/// An answer in JSON.
 pub(crate) fn json(status: StatusCode, reply: &impl Serialize) -> Answer {
     answer(status, "application/json", Content::Whole(Full::new(json_bytes(reply).into())))
 }
 
-/// A successful answer whose body is JSON text.
+/// The JSON response of a `command` that has failed.
+pub(crate) fn json_error(command: &str, error: impl Into<HttpError>) -> Answer {
+    let HttpError(status, message) = error.into();
+    json(status, &refusal(command, message))
+}
+
+/// A successful response whose body is JSON text.
 pub(crate) fn json_content(content: Content) -> Answer {
     answer(StatusCode::OK, "application/json", content)
 }
 
-/// The bytes of a file.
+/// A successful response whose body is a binary download.
 pub fn stream(content: Content) -> Answer {
     answer(StatusCode::OK, "application/octet-stream", content)
 }

@@ -1,12 +1,11 @@
 //! A subtree as a file for `zkfast cli import`, read at one moment.
 //!
-//! It is made in memory, so that a slow browser does not keep old versions of the tree alive, and a refusal comes before the first
-//! byte. Hence a limit on its size, and one export at a time.
+//! The file is built in memory, so that a slow browser does not keep old versions of the tree alive, and any
+//! error is known before the first byte is sent. So its size is limited, and one export runs at a time.
 
 use super::{
-    content::{Answer, Content, json, stream, whole_with},
-    guard::HttpCall,
-    reply::refusal,
+    content::{Answer, Content, HttpError, json_error, stream, whole_with},
+    guard::{Denial, HttpCall},
     tree::{Visitor, visitor},
 };
 use crate::runtime::memory;
@@ -16,35 +15,32 @@ use zkfast_client::path;
 use zkfast_host::admin::export_format::ExportLine;
 use zkfast_wire::{Perms, SessionId};
 
-/// And no more than a 16th of the memory limit.
+/// The largest export. [`size_limit`] also keeps it below a 16th of the memory limit.
 const BYTES_MAX: usize = 32 << 20;
 /// No node has a shorter line.
 const LINE_BYTES_MIN: usize = 64;
 
+const BUSY: Denial = (StatusCode::TOO_MANY_REQUESTS, "Another export is under way. Try again in a moment.");
+
 /// `/console/export?path=/a`.
 pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    match export_file(call).await {
-        Ok(file) => stream(file),
-        Err((status, words)) => json(status, &refusal("export", words)),
-    }
+    export_file(call).await.map_or_else(|error| json_error("export", error), stream)
 }
 
-async fn export_file(call: HttpCall<'_>) -> Result<Content, (StatusCode, String)> {
+async fn export_file(call: HttpCall<'_>) -> Result<Content, HttpError> {
     let HttpCall { service, query, .. } = call;
     let mut visitor = visitor(call).await?;
-    let turn = Arc::clone(&service.export_turn).try_acquire_owned().map_err(|_| {
-        (StatusCode::TOO_MANY_REQUESTS, "Another export is under way. Try again in a moment.".to_owned())
-    })?;
+    let permit = Arc::clone(&service.export_permit).try_acquire_owned().map_err(|_| BUSY)?;
     let root = query.get("path").filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
     let memory = service.setup.registry.memory_facts();
     let bytes_max = size_limit(memory.pipeline.limit.get(), memory.taken_bytes());
     let made = tokio::task::spawn_blocking(move || {
-        // Frees the last file, if this thread made it.
+        // Frees the previous export's file, if this thread allocated it.
         memory::note_handed_over(bytes_max);
         let file = lines(&mut visitor, &root, bytes_max);
         // An idle thread would keep the pending paths, and the buffer of a refused export.
         memory::give_back();
-        Ok(whole_with(file?, turn))
+        Ok(whole_with(file?, permit))
     });
     made.await.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
 }
@@ -58,7 +54,7 @@ fn size_limit(limit_bytes: u64, used_bytes: u64) -> usize {
     BYTES_MAX.min((mib.max(1) << 20) as usize)
 }
 
-fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>, (StatusCode, String)> {
+fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
     // Untouched pages take no memory, and a buffer that grows would exist twice.
     let mut file = Vec::with_capacity(2 * bytes_max);
     put(&mut file, &ExportLine::header(root));
@@ -66,16 +62,16 @@ fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>,
     let mut pending_bytes = root.len();
     while let Some(path) = pending.pop() {
         pending_bytes -= path.len();
-        visitor.proceed().map_err(|(status, words)| (status, words.to_owned()))?;
-        let node =
-            visitor.reader.node(&path).ok_or((StatusCode::NOT_FOUND, "There is no such node.".to_owned()))?;
+        visitor.proceed()?;
+        let node = visitor.existing(&path)?;
         if node.stat().ephemeral_owner != SessionId(0) {
             ephemerals += 1;
             continue;
         }
         let has_digests = node.acl().iter().any(|entry| entry.id.scheme == "digest");
         let forbidden = |action: &str| {
-            (StatusCode::FORBIDDEN, format!("The ACL of {path} does not let you {action}. Log in, perhaps."))
+            let words = format!("The ACL of {path} does not let you {action}. Log in, perhaps.");
+            HttpError(StatusCode::FORBIDDEN, words)
         };
         if !visitor.may(node, Perms::READ) {
             return Err(forbidden("read it"));
@@ -83,10 +79,8 @@ fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>,
         if has_digests && !visitor.may(node, Perms::ADMIN) {
             return Err(forbidden("see its password digests, which an import needs"));
         }
-        put(
-            &mut file,
-            &ExportLine::node(path::relative(root, &path).unwrap_or("/"), node.data(), node.acl()),
-        );
+        let relative_path = path::relative(root, &path).unwrap_or("/");
+        put(&mut file, &ExportLine::node(relative_path, node.data(), node.acl()));
         nodes += 1;
         let is_too_large = |pending: &[String], pending_bytes: usize| {
             file.len() + pending_bytes.max(pending.len() * LINE_BYTES_MIN) > bytes_max
@@ -105,7 +99,7 @@ fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>,
                 "The console exports up to {} MiB. Use 'zkfast cli export' for this subtree.",
                 bytes_max >> 20
             );
-            return Err((StatusCode::PAYLOAD_TOO_LARGE, words));
+            return Err(HttpError(StatusCode::PAYLOAD_TOO_LARGE, words));
         }
         pending[first..].sort_unstable_by(|one, other| other.cmp(one));
     }

@@ -1,8 +1,9 @@
 //! The data served to `zkfast backup`: a snapshot of a committed state, and the committed log records after a
 //! zxid.
 //!
-//! Both need the permissions of the command `snapshot`. The pipeline only lends a snapshot or two zxids; the rest is read here, so a
-//! server that nobody backs up does no work for it. Nothing is kept between two requests.
+//! Both need the permissions of the command `snapshot`. The pipeline provides only a snapshot handle or the
+//! zxid range of the committed log. This module reads the data, so a server without backups does no work for
+//! them. Nothing is kept between two requests.
 //!
 //! | request | answer |
 //! |---|---|
@@ -14,17 +15,17 @@
 //! the request.
 //!
 //! Numbers in the query are decimal. A server that has no committed state to show, or cannot sync, answers
-//! 503. A snapshot that is cancelled ends without its seal, and with the reason in a trailer.
+//! 503. A snapshot that is cancelled lacks its final checksum, and an HTTP trailer gives the reason.
 
 use super::{
     Service, TIMEOUT,
     backup::{Job, PIECES, sync},
     commands,
-    content::{Answer, BodyReader, Content, json, stream, whole_with},
+    content::{Answer, BodyReader, Content, HandlerResult, json, json_error, stream, whole_with},
     guard::HttpCall,
     query::Query,
     rate_limit::RateLimit,
-    reply::{refusal, success},
+    reply::success,
 };
 use crate::runtime::{
     audit::{AuditResult, Audited},
@@ -55,10 +56,10 @@ use zkfast_storage::{
 };
 use zkfast_wire::Zxid;
 
-/// An answer ends after the record that makes it this long.
+/// A batch of log records ends after the record that makes it this long.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Such answers that are in memory at once.
+/// The most batches that are in memory at once.
 const BATCHES_MAX: usize = 8;
 
 /// Snapshots that are sent at once. Each keeps the versions of znodes that it has yet to send.
@@ -72,7 +73,7 @@ const LOG_POLL: Duration = Duration::from_millis(5);
 pub(crate) struct FeedLimits {
     streams: Arc<Semaphore>,
     batches: Arc<Semaphore>,
-    /// A backup that follows asks several times a second. The audit log gets its first request, and then one in a while.
+    /// A continuous backup polls several times a second. Its first request is audited, and then one a minute.
     audit_lines: RateLimit,
 }
 
@@ -86,46 +87,49 @@ impl Default for FeedLimits {
     }
 }
 
-/// An answer that a backup expects now and then, and so no log line.
-fn decline(status: StatusCode, error: impl Into<String>) -> Answer {
-    json(status, &refusal("backup", error.into()))
+/// A refusal that is normal for a backup, and is therefore not logged.
+fn decline(status: StatusCode, error: impl Into<String>) -> Box<Answer> {
+    Box::new(json_error("backup", (status, error)))
 }
 
-fn labelled(content: Content, zxid: Zxid, time_ms: i64) -> Answer {
+fn unavailable(error: impl Into<String>) -> Box<Answer> {
+    decline(StatusCode::SERVICE_UNAVAILABLE, error)
+}
+
+/// A download, with the zxid and the time up to which it is current.
+fn download(content: Content, zxid: Zxid, time_ms: i64) -> Answer {
     let mut answer = stream(content);
     answer.headers_mut().insert(ZXID_HEADER, HeaderValue::from_str(&zxid.to_string()).expect("hexadecimal"));
     answer.headers_mut().insert(TIME_HEADER, time_ms.into());
     answer
 }
 
-/// Answers a request for [`SNAPSHOT_PATH`] or [`LOG_PATH`].
-pub(crate) async fn answer(call: HttpCall<'_>, path: &str) -> Answer {
+/// Answers a request for [`SNAPSHOT_PATH`] or `LOG_PATH`.
+pub(crate) async fn answer(call: HttpCall<'_>, path: &str) -> HandlerResult {
     let HttpCall { service, query, .. } = call;
-    let not_serving = || decline(StatusCode::SERVICE_UNAVAILABLE, commands::NOT_SERVING);
     if !service.setup.registry.is_serving() {
-        return not_serving();
+        return Err(unavailable(commands::NOT_SERVING));
     }
     let job = match Job::admit(call, Audited::Snapshot, None).await {
-        Ok(job) => job,
-        // Apache's status for a server that has just stopped serving.
-        Err(answer) if answer.status() == StatusCode::OK => return not_serving(),
-        Err(answer) => return *answer,
+        // `admit` refuses with 200, as Apache does, if the server has just stopped serving.
+        Err(refusal) if refusal.status() == StatusCode::OK => return Err(unavailable(commands::NOT_SERVING)),
+        admitted => admitted?,
     };
     if !service.keys.may_snapshot {
-        return job.fail(StatusCode::NOT_IMPLEMENTED, "admin.snapshot.enabled is false".to_owned());
+        return Err(job.fail(StatusCode::NOT_IMPLEMENTED, "admin.snapshot.enabled is false"));
     }
     if path == SNAPSHOT_PATH {
         feed_snapshot(service, job, query.get("confirms") == Some("true")).await
     } else if query.get("stored") == Some("true") {
         service.setup.registry.note_backup();
-        json(StatusCode::OK, &success("backup"))
+        Ok(json(StatusCode::OK, &success("backup")))
     } else {
         feed_log(service, job, query).await
     }
 }
 
-/// The floor and the end of the committed log, once that has all acknowledged writes. A follower can apply a
-/// transaction before its own disk has it.
+/// Waits until the log has all acknowledged writes, because a follower can apply a transaction before its own
+/// disk has it. Returns the floor, below which the log is not reliable, and the last committed zxid.
 async fn synced_log(service: &Service) -> Result<(Option<Zxid>, Zxid), String> {
     let (synced, begun) = (sync(service).await?, Instant::now());
     while begun.elapsed() < TIMEOUT {
@@ -143,21 +147,14 @@ async fn synced_log(service: &Service) -> Result<(Option<Zxid>, Zxid), String> {
     Err(format!("its disk has not stored {synced} within {} s", TIMEOUT.as_secs()))
 }
 
-async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> Answer {
+async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> HandlerResult {
     let Ok(permit) = Arc::clone(&service.feed_limits.streams).try_acquire_owned() else {
-        return decline(
-            StatusCode::TOO_MANY_REQUESTS,
-            format!("{STREAMS_MAX} other backups are downloading a snapshot"),
-        );
+        let error = format!("{STREAMS_MAX} other backups are downloading a snapshot");
+        return Err(decline(StatusCode::TOO_MANY_REQUESTS, error));
     };
-    if let Err(error) = sync(service).await {
-        return decline(StatusCode::SERVICE_UNAVAILABLE, error);
-    }
-    let snapshot = match service.handle(ReadHandleKind::CommittedSnapshot).await {
-        Ok(ReadHandle::Snapshot(snapshot)) => snapshot,
-        Ok(_) => unreachable!("a snapshot was asked for"),
-        Err(error) => return decline(StatusCode::SERVICE_UNAVAILABLE, error),
-    };
+    sync(service).await.map_err(unavailable)?;
+    let handle = service.handle(ReadHandleKind::CommittedSnapshot).await.map_err(unavailable)?;
+    let ReadHandle::Snapshot(snapshot) = handle else { unreachable!("a snapshot was asked for") };
     let zxid = snapshot.zxid();
     log::info!("Sending a snapshot of {zxid} to a backup of {}.", job.caller());
     job.audit(AuditResult::Success);
@@ -185,56 +182,52 @@ async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> An
             registry.note_backup();
         }
     });
-    let mut answer = labelled(Content::Chunks(waiting), zxid, calendar::wall_ms());
+    let mut answer = download(Content::Chunks(waiting), zxid, calendar::wall_ms());
     answer.headers_mut().insert(TRAILER, HeaderValue::from_static(ERROR_TRAILER));
-    answer
+    Ok(answer)
 }
 
-async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
+async fn feed_log(service: &Service, job: Job, query: &Query) -> HandlerResult {
     let Some(after) = query.get("after").and_then(|text| text.parse().ok()).map(Zxid) else {
-        return decline(StatusCode::BAD_REQUEST, "after must be a zxid, in decimal");
+        return Err(decline(StatusCode::BAD_REQUEST, "after must be a zxid, in decimal"));
     };
     let checksum = query.get("checksum").and_then(|text| text.parse::<u32>().ok());
     let offset = query.get("offset").and_then(|text| text.parse().ok());
     let now_ms = calendar::wall_ms();
-    let (floor, through) = match synced_log(service).await {
-        Ok(log) => log,
-        Err(error) => return decline(StatusCode::SERVICE_UNAVAILABLE, error),
-    };
+    let (floor, through) = synced_log(service).await.map_err(unavailable)?;
     if through <= after {
         if through == after {
             service.setup.registry.note_backup();
         }
-        return labelled(Content::Whole(Full::default()), through, now_ms);
+        return Ok(download(Content::Whole(Full::default()), through, now_ms));
     }
     let gone = || decline(StatusCode::GONE, format!("its logs do not have what follows {after}"));
-    // Below the floor the files may hold proposals that were never committed: Apache leaves them when it takes a snapshot over.
+    // Below the floor, the files may hold proposals that were never committed. Apache leaves them when it
+    // installs a leader's snapshot.
     if floor.is_some_and(|floor| after < floor) {
-        return gone();
+        return Err(gone());
     }
     let Ok(permit) = Arc::clone(&service.feed_limits.batches).try_acquire_owned() else {
-        return decline(
-            StatusCode::TOO_MANY_REQUESTS,
-            format!("{BATCHES_MAX} other backups are downloading transactions"),
-        );
+        let error = format!("{BATCHES_MAX} other backups are downloading transactions");
+        return Err(decline(StatusCode::TOO_MANY_REQUESTS, error));
     };
     let dirs = service.setup.dirs.clone();
     let read = move || read_batch(&dirs, after, through, offset).map(|batch| (batch, permit));
     let (batch, permit) = match spawn_blocking(read).await {
         Ok(Ok(read)) => read,
-        Ok(Err(HistoryError::Gone { .. })) => return gone(),
+        Ok(Err(HistoryError::Gone { .. })) => return Err(gone()),
         Ok(Err(HistoryError::Io(error))) if error.kind() == std::io::ErrorKind::InvalidData => {
             log::warn!("{error}. A backup continues from another server or a new snapshot. Check the disk");
-            return gone();
+            return Err(gone());
         }
-        Ok(Err(error)) => return decline(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-        Err(error) => return decline(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        Ok(Err(error)) => return Err(decline(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),
+        Err(error) => return Err(decline(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())),
     };
     if checksum.zip(batch.checksum_of_after).is_some_and(|(theirs, own)| theirs != own) {
         let error = format!(
             "its transaction {after} is not the backup's: this is another ensemble, or one that lost its data"
         );
-        return job.fail(StatusCode::CONFLICT, error);
+        return Err(job.fail(StatusCode::CONFLICT, error));
     }
     if service.feed_limits.audit_lines.allows(Instant::now()) || offset.is_none() {
         job.audit(AuditResult::Success);
@@ -243,19 +236,19 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> Answer {
     if offset.is_some() && batch.records.len() < BATCH_BYTES {
         service.setup.registry.note_backup();
     }
-    let mut answer = labelled(whole_with(batch.records, permit), through, now_ms);
+    let mut answer = download(whole_with(batch.records, permit), through, now_ms);
     answer.headers_mut().insert(OFFSET_HEADER, batch.last_offset.into());
-    answer
+    Ok(answer)
 }
 
 struct Batch {
     records: Vec<u8>,
     last_offset: u64,
-    /// `None` where the logs begin right after it.
+    /// The checksum of the record `after`. `None` if the logs begin right after that record.
     checksum_of_after: Option<u32>,
 }
 
-/// Reads at least one record after `after`. All through `through` are committed and durable.
+/// Reads at least one record after `after`. All records up to `through` are committed and durable.
 fn read_batch(
     dirs: &DataDirs,
     after: Zxid,
@@ -265,7 +258,8 @@ fn read_batch(
     let (mut reader, checksum_of_after) = match LogReader::resume(dirs, after, through, offset)? {
         Some((reader, checksum)) => (reader, Some(checksum)),
         None => {
-            // Logs that span it and lack it are of another history, unless it is a state that came as a snapshot.
+            // Logs that span `after` without containing it have another history, unless a snapshot has that
+            // zxid.
             let is_spanned = dirs.logs()?.first().is_some_and(|oldest| oldest.zxid <= after);
             if is_spanned && dirs.snapshots()?.iter().all(|snapshot| snapshot.zxid != after) {
                 return Err(HistoryError::Gone { after, found: None });
@@ -278,7 +272,7 @@ fn read_batch(
         match reader.next_record() {
             Ok(Some((_, transaction))) => push_record(&mut records, transaction),
             Err(error) if records.is_empty() => return Err(error),
-            // The next request meets the error.
+            // Send the records so far. The next request gets the error.
             Ok(None) | Err(_) => break,
         }
     }

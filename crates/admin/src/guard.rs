@@ -48,7 +48,7 @@ pub(crate) type Denial = (StatusCode, &'static str);
 pub(crate) const PROOF_OF_ORIGIN: &str = "x-console";
 
 /// The individual permissions. A caller has ALL if it has each of them.
-const EACH: [Perms; 5] = [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN];
+const PERMISSIONS: [Perms; 5] = [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN];
 
 const NO_LOGIN: Denial = (StatusCode::UNAUTHORIZED, "Auth info is missing for the command");
 const WRONG_LOGIN: Denial = (StatusCode::UNAUTHORIZED, "Not authenticated");
@@ -74,9 +74,7 @@ const NOT_AS_ENFORCED: Denial = (
 
 impl HttpCall<'_> {
     /// The caller's identities. As for a client, these are its logins, its address and its certificate.
-    ///
-    /// # Errors
-    /// It has sent logins, and none is valid.
+    /// Fails if the caller has sent logins and none is valid.
     pub(crate) fn identities(self) -> Result<Vec<Id<'static>>, Denial> {
         let identify = |scheme, data| (self.service.setup.identify)(scheme, data, self.caller);
         let logins = self.headers.get_all(AUTHORIZATION).into_iter().filter_map(|value| {
@@ -100,7 +98,7 @@ impl HttpCall<'_> {
         Ok(all)
     }
 
-    /// Rule 1.
+    /// Checks that the caller is an administrator (rule 1).
     pub(crate) async fn administrator(self) -> Result<(), Denial> {
         // Another site's page has the browser's address and certificate, but can send neither header.
         if !self.headers.contains_key(AUTHORIZATION) && !self.headers.contains_key(PROOF_OF_ORIGIN) {
@@ -116,13 +114,11 @@ impl HttpCall<'_> {
         let reader =
             self.service.reader().await.map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING))?;
         let root = reader.node("/").expect("there is always a root");
-        if names_with_all_permissions(root.acl(), &identities) { Ok(()) } else { Err(NO_ADMINISTRATOR) }
+        if grants_all_by_name(root.acl(), &identities) { Ok(()) } else { Err(NO_ADMINISTRATOR) }
     }
 
     /// Rule 2 for znodes: the identities to which their ACLs apply.
-    ///
-    /// # Errors
-    /// The server would not serve a client with these identities.
+    /// Fails if the server would not serve a client with these identities.
     pub(crate) fn client_identities(self) -> Result<Vec<Id<'static>>, Denial> {
         let (identities, enforced) = (self.identities()?, &self.service.setup.enforced_schemes);
         let is_enforced = |id: &Id<'_>| enforced.iter().any(|scheme| *scheme == id.scheme);
@@ -137,7 +133,7 @@ impl HttpCall<'_> {
         }
     }
 
-    /// Rule 2 for commands: whether the caller may have what the four-letter command `word` gives.
+    /// Rule 2 for commands: whether the caller may run the equivalent of the four-letter command `word`.
     pub(crate) async fn may_run(self, word: Word) -> Result<(), Denial> {
         if (self.service.setup.is_whitelisted)(word) && self.reaches_a_client_port() {
             return Ok(());
@@ -161,7 +157,7 @@ impl HttpCall<'_> {
     }
 }
 
-/// A password or a ticket that is safe in a header and in a URL.
+/// A random password or ticket token, which is safe in a header and in a URL.
 pub fn random_secret() -> Option<String> {
     let mut random = [0; 32];
     getrandom::fill(&mut random).ok()?;
@@ -173,10 +169,10 @@ fn is_super(identities: &[Id<'_>]) -> bool {
     identities.iter().any(|id| id.scheme == "super")
 }
 
-/// `world:anyone` names nobody.
-fn names_with_all_permissions(list: &[Acl<'_>], identities: &[Id<'_>]) -> bool {
+/// Whether `list` grants every permission to these identities. `world:anyone` does not count.
+fn grants_all_by_name(list: &[Acl<'_>], identities: &[Id<'_>]) -> bool {
     let named = || list.chunks(1).filter(|entry| entry[0].id.scheme != "world");
-    EACH.into_iter().all(|perm| named().any(|entry| acl::allowed(entry, perm, identities)))
+    PERMISSIONS.into_iter().all(|perm| named().any(|entry| acl::allowed(entry, perm, identities)))
 }
 
 impl HttpCaller {
@@ -186,9 +182,7 @@ impl HttpCaller {
 
     /// The caller on whose behalf a proxy asks (`IPAuthenticationProvider.usexforwardedfor`): the last address of `X-Forwarded-For`,
     /// which the nearest proxy added. The client may have written the others.
-    ///
-    /// # Errors
-    /// If that is no address. The proxy's own must not count instead.
+    /// Fails if that is not an IP address, because the proxy's own address must not count instead.
     pub(crate) fn forwarded(&self, headers: &HeaderMap) -> Result<Self, Denial> {
         let Some(list) = headers.get_all("x-forwarded-for").iter().next_back() else {
             return Ok(self.clone());

@@ -1,6 +1,6 @@
 //! The command `handover`: the leader lets another server lead. It is zkfast's own, and takes POST only.
 
-use super::{Service, TIMEOUT, backup::Job, content::Answer, guard::HttpCall};
+use super::{Service, TIMEOUT, backup::Job, content::HandlerResult, guard::HttpCall};
 use crate::runtime::{audit::Audited, handover::HandoverError};
 use hyper::StatusCode;
 use serde::Serialize;
@@ -13,39 +13,36 @@ struct HandoverFields {
     leader_id: i64,
 }
 
-/// Answers when this server serves under its successor. A server that does not lead answers with 409.
-pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    let job = match Job::admit(call, Audited::Handover, None).await {
-        Ok(job) => job,
-        Err(answer) => return *answer,
-    };
+/// Responds when this server follows the new leader. A server that is not the leader responds with 409.
+pub(crate) async fn answer(call: HttpCall<'_>) -> HandlerResult {
+    let job = Job::admit(call, Audited::Handover, None).await?;
     let Some(requests) = &call.service.setup.handover else {
-        return job.fail(StatusCode::NOT_IMPLEMENTED, "this server is standalone".to_owned());
+        return Err(job.fail(StatusCode::NOT_IMPLEMENTED, "this server is standalone"));
     };
     let (reply, outcome) = oneshot::channel();
     // The send fails only if the caller has stopped waiting.
     requests.push(Box::new(move |outcome| _ = reply.send(outcome)));
-    match tokio::time::timeout(TIMEOUT, outcome).await {
-        Ok(Ok(Ok(leader))) => {
+    let Ok(outcome) = tokio::time::timeout(TIMEOUT, outcome).await else {
+        let words =
+            format!("no successor within {} s, but the handover may still complete", TIMEOUT.as_secs());
+        return Err(job.fail(StatusCode::GATEWAY_TIMEOUT, words));
+    };
+    match outcome.map_err(|_| job.fail(StatusCode::TOO_MANY_REQUESTS, "too many requests at once"))? {
+        Ok(leader) => {
             log::info!("Handed over to server {leader}, as {} asked.", job.caller());
-            job.succeed(HandoverFields { leader_id: leader.0 })
+            Ok(job.succeed(HandoverFields { leader_id: leader.0 }))
         }
         // No warning: tools ask each server in turn.
-        Ok(Ok(Err(error @ HandoverError::NotLeader(leader)))) => job.refuse(
-            StatusCode::CONFLICT,
-            format!("{error}{}", directions(call.service, leader).unwrap_or_default()),
-        ),
-        Ok(Ok(Err(error @ HandoverError::NoLeader))) => job.refuse(StatusCode::CONFLICT, error.to_string()),
-        Ok(Ok(Err(error))) => job.fail(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
-        Ok(Err(_)) => job.fail(StatusCode::TOO_MANY_REQUESTS, "too many requests at once".to_owned()),
-        Err(_) => job.fail(
-            StatusCode::GATEWAY_TIMEOUT,
-            format!("no successor within {} s, but the handover may still complete", TIMEOUT.as_secs()),
-        ),
+        Err(error @ HandoverError::NotLeader(leader)) => {
+            let directions = directions(call.service, leader).unwrap_or_default();
+            Err(job.refuse(StatusCode::CONFLICT, format!("{error}{directions}")))
+        }
+        Err(error @ HandoverError::NoLeader) => Err(job.refuse(StatusCode::CONFLICT, error)),
+        Err(error) => Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, error)),
     }
 }
 
-/// Where the leader is, and the command to run there. By default only its own host reaches its AdminServer.
+/// The leader's host, and the command to run there. By default an AdminServer accepts only local callers.
 fn directions(service: &Service, leader: ServerId) -> Option<String> {
     let cfg = service.setup.member.as_ref()?;
     let members = known_members::at_start(cfg, None);

@@ -4,14 +4,13 @@ use super::{
     Offer, Service, backup, close_session,
     commands::Command,
     console,
-    content::{Answer, json, text},
+    content::{Answer, HandlerResult, json, json_error, plain_text, text},
     edit, export, feed,
     guard::{HttpCall, HttpCaller},
     handover, listings, origin, page,
     query::Query,
-    reply::refusal,
     route::{CallerCheck, PostCommand, Route},
-    seats::{Merit, Seats},
+    seats::{EvictionPriority, HttpConnections},
     sessions, shed, tree,
 };
 use crate::metrics::four_letter::Act;
@@ -40,40 +39,47 @@ use zkfast_config::admin::Https;
 use zkfast_host::admin::local_login;
 use zkfast_tls::identity::x509::Certificate;
 
-/// Bytes of a request's head.
+/// The limit on a request's line and headers.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
-/// The first byte of TLS, with which no request of HTTP begins (RFC 8446, 5.1).
+/// The first byte of a TLS handshake (RFC 8446, 5.1). No HTTP request begins with it.
 const HANDSHAKE: u8 = 22;
 /// Bytes that hold a usual ClientHello, also with post-quantum key shares.
 const HELLO_BYTES: usize = 4096;
-/// How long accepting rests after an error such as "too many open files".
-const REST: Duration = Duration::from_millis(100);
+/// The delay after `accept` has failed, for example with "too many open files".
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Takes connections for ever; each has a place in `room`.
-pub async fn listen(listener: TcpListener, offer: Offer, service: Arc<Service>, room: Arc<Seats>) {
+/// Accepts connections until the admin thread stops.
+pub async fn listen(listener: TcpListener, offer: Offer, service: Arc<Service>, open: Arc<HttpConnections>) {
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        let merit = Merit::default();
-        room.take(merit.clone(), serve(stream, peer, offer, Arc::clone(&service), merit)).await;
+        let priority = EvictionPriority::default();
+        open.spawn(priority.clone(), serve(stream, peer, offer, Arc::clone(&service), priority)).await;
     }
 }
 
-/// Answers the requests of one connection, until its client is silent, or does not take its answer, for too long.
-async fn serve(stream: TcpStream, peer: SocketAddr, offer: Offer, service: Arc<Service>, merit: Merit) {
+/// Serves one connection, until its client neither sends nor reads for the idle timeout.
+async fn serve(
+    stream: TcpStream,
+    peer: SocketAddr,
+    offer: Offer,
+    service: Arc<Service>,
+    priority: EvictionPriority,
+) {
     let idle = service.idle_timeout();
-    // Without it a client that takes nothing would hold its connection, and its answer, for a quarter of an hour.
+    // Without this timeout, a client that does not read would hold its connection and response for 15
+    // minutes.
     if let Err(error) = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(idle)) {
         log::debug!("a connection over HTTP has no time limit: {error}");
     }
-    // An answer may be several records of TLS; the last must not wait for the acknowledgement of the others.
+    // A response may be several TLS records. The last must not wait for the acknowledgement of the others.
     let _ = stream.set_nodelay(true);
     let Ok((local, port)) = stream.local_addr().map(|address| (address.ip(), address.port())) else { return };
     let caller = HttpCaller { peer, local, is_secure: false, subject: None };
-    let mut connection = HttpConnection { service: &service, offer, caller, merit };
-    let (tls, second_trust, name, rule) = match offer {
+    let mut connection = HttpConnection { service: &service, offer, caller, priority };
+    let (tls, quorum_trust, name, tls_reason) = match offer {
         Offer::Everything => {
             let tls = service.setup.credentials.as_ref().map(|own| (own, service.keys.https));
             (tls, service.setup.quorum_trust.as_ref(), "AdminServer", "admin.forceHttps is true")
@@ -85,30 +91,30 @@ async fn serve(stream: TcpStream, peer: SocketAddr, offer: Offer, service: Arc<S
         }
     };
     let Some((credentials, https)) = tls else {
-        return connection.converse(stream).await;
+        return connection.serve_requests(stream).await;
     };
     let mut received = vec![0; HELLO_BYTES];
     let Ok(Ok(count @ 1..)) = timeout(idle, stream.peek(&mut received)).await else { return };
     let (first, credentials) = (received[0], credentials.for_client_hello(&received[..count]));
     drop(received);
-    let either = second_trust.and_then(|quorum| credentials.or_trusted_by(quorum));
-    let (config, either) = either.unzip();
+    // With two trust stores, `verifier` records whether the clients' store has accepted the certificate.
+    let (config, verifier) = quorum_trust.and_then(|quorum| credentials.or_trusted_by(quorum)).unzip();
     let config = || config.unwrap_or_else(|| credentials.current());
-    let shaken = match (first, https) {
+    let handshake = match (first, https) {
         (HANDSHAKE, _) => timeout(idle, TlsAcceptor::from(config()).accept(stream))
             .await
             .unwrap_or_else(|late| Err(late.into())),
-        (_, Https::Offered) => return connection.converse(stream).await,
-        _ => Err(io::Error::other(format!("it speaks no TLS, and {rule}"))),
+        (_, Https::Offered) => return connection.serve_requests(stream).await,
+        _ => Err(io::Error::other(format!("it speaks no TLS, and {tls_reason}"))),
     };
-    match shaken {
+    match handshake {
         Ok(stream) => {
-            let is_client =
-                !service.setup.ignores_subjects && either.is_none_or(|either| either.first_has_accepted());
+            let is_client = !service.setup.ignores_subjects
+                && verifier.is_none_or(|verifier| verifier.first_has_accepted());
             let chain = stream.get_ref().1.peer_certificates().filter(|_| is_client);
             let subject = chain.and_then(|chain| Certificate::parse(chain.first()?)?.subject_name());
             connection.caller = HttpCaller { peer, local, is_secure: true, subject };
-            connection.converse(stream).await;
+            connection.serve_requests(stream).await;
         }
         Err(error) => {
             log::warn!(
@@ -124,19 +130,19 @@ struct HttpConnection<'a> {
     service: &'a Arc<Service>,
     offer: Offer,
     caller: HttpCaller,
-    merit: Merit,
+    priority: EvictionPriority,
 }
 
 impl HttpConnection<'_> {
-    async fn converse(&self, stream: impl AsyncRead + AsyncWrite + Unpin) {
+    async fn serve_requests(&self, stream: impl AsyncRead + AsyncWrite + Unpin) {
         let answer = service_fn(|request: Request<Incoming>| async move {
-            self.merit.note(request.headers());
+            self.priority.note(request.headers());
             if self.offer == Offer::Everything
                 && let Some(words) = self.misuse_of_browser(&request)
             {
-                return Ok(text(StatusCode::FORBIDDEN, "text/plain", words.to_owned()));
+                return Ok(plain_text(StatusCode::FORBIDDEN, words));
             }
-            Ok::<_, Infallible>(self.answer_sparingly(request).await)
+            Ok::<_, Infallible>(self.answer_or_use_cache(request).await)
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -157,7 +163,7 @@ impl HttpConnection<'_> {
         let is_browser = origin::is_browser(headers);
         let is_checked =
             path.starts_with("/console/") || is_browser && !["/livez", "/readyz"].contains(&path);
-        // With TLS the certificate tells a browser that the name is wrong.
+        // With TLS, the browser itself detects a rebound name, because the certificate does not match it.
         if is_checked && !caller.is_secure && service.hosts.is_rebound(headers) {
             return Some(
                 "This server does not know the host name in this URL. Use localhost or an IP address, or add the name to \
@@ -166,7 +172,7 @@ impl HttpConnection<'_> {
         }
         // Backups and edits need a header that another site's page cannot send.
         let command = command_of(path, &service.keys.commands).and_then(Command::find);
-        let changes = command.is_some_and(|command| command.act() != Act::None);
+        let changes = command.is_some_and(|command| command.word.act() != Act::None);
         (is_browser && changes && !service.hosts.is_same_origin(headers)).then_some(
         "This command changes the server, and another site may have asked for it. Follow its link in the list of commands, or \
          use curl.\n",
@@ -174,13 +180,13 @@ impl HttpConnection<'_> {
     }
 
     /// Metrics responses are the same for all callers, so a recently cached one may be served.
-    async fn answer_sparingly(&self, request: Request<Incoming>) -> Answer {
+    async fn answer_or_use_cache(&self, request: Request<Incoming>) -> Answer {
         let Self { service, offer, .. } = *self;
         let (uri, now) = (request.uri().clone(), Instant::now());
         let command = command_of(uri.path(), &service.keys.commands).filter(|_| offer == Offer::Everything);
-        let is_numbers = uri.path() == "/metrics"
+        let is_metrics = uri.path() == "/metrics"
             || matches!(command, Some("monitor" | "mntr" | "server_stats" | "srvr" | "ruok"));
-        if !is_numbers || request.method() != Method::GET {
+        if !is_metrics || request.method() != Method::GET {
             return answer(self, request).await;
         }
         if let Some(page) = service.recent.lock().await.find(&uri, now) {
@@ -209,70 +215,66 @@ async fn answer(connection: &HttpConnection<'_>, request: Request<Incoming>) -> 
     let caller = match &forwarded {
         None => caller,
         Some(Ok(caller)) => caller,
-        Some(Err((status, words))) => {
-            return json(*status, &refusal(command.unwrap_or("tree"), (*words).to_owned()));
-        }
+        Some(Err(denial)) => return json_error(command.unwrap_or("tree"), *denial),
     };
     if check == CallerCheck::Ticket
-        && let Err((status, words)) = service.tickets.redeem(headers, caller, Instant::now())
+        && let Err(denial) = service.tickets.redeem(headers, caller, Instant::now())
     {
-        return json(status, &refusal("login", words.to_owned()));
+        return json_error("login", denial);
     }
 
-    run_handler(route, HttpCall { service, headers, caller, query: &query }, path, body).await
+    let call = HttpCall { service, headers, caller, query: &query };
+    run_handler(route, call, path, body).await.unwrap_or_else(|refusal| *refusal)
 }
 
-async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Incoming) -> Answer {
+async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Incoming) -> HandlerResult {
     let HttpCall { service, query, .. } = call;
     let commands = &service.keys.commands;
-    match route {
+    Ok(match route {
         Route::Metrics => match service.metrics(query.get("names") == Some("prometheus")).await {
             Ok(page) => text(StatusCode::OK, crate::output::prometheus::CONTENT_TYPE, page),
-            Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", error + "\n"),
+            Err(error) => plain_text(StatusCode::SERVICE_UNAVAILABLE, &format!("{error}\n")),
         },
         Route::Liveness => liveness(call),
         Route::Readiness => match service.setup.registry.session_obstacle() {
-            None => text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
-            Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{reason}\n")),
+            None => plain_text(StatusCode::OK, "ok\n"),
+            Some(reason) => plain_text(StatusCode::SERVICE_UNAVAILABLE, &format!("{reason}\n")),
         },
-        Route::BackupFeed => feed::answer(call, path).await,
+        Route::BackupFeed => feed::answer(call, path).await?,
         Route::Login => console::logins::answer(call).await,
         Route::Tree => tree::answer(call).await,
         Route::Edit => edit::answer(call, body).await,
-        Route::History => tree::history::answer(call).await,
+        Route::History => tree::history::answer(call).await?,
         Route::Export => export::answer(call).await,
         Route::Busiest => console::busiest(call).await,
         Route::Status => console::status(service).await,
         Route::File => console::file(path, commands).unwrap_or_else(|| {
             let words =
                 format!("there is nothing here; the console is at /, the commands are at {commands}\n");
-            text(StatusCode::NOT_FOUND, "text/plain", words)
+            plain_text(StatusCode::NOT_FOUND, &words)
         }),
         Route::CommandList => text(StatusCode::OK, "text/html;charset=utf-8", page::links(commands)),
         Route::Sessions => sessions::answer(call).await,
-        Route::Snapshot => backup::snapshot(call).await,
-        Route::Restore => backup::restore(call, body).await,
-        Route::Post(PostCommand::Handover) => handover::answer(call).await,
-        Route::Post(PostCommand::CloseSession) => close_session::answer(call).await,
-        Route::Post(PostCommand::Shed) => shed::answer(call, body).await,
+        Route::Snapshot => backup::snapshot(call).await?,
+        Route::Restore => backup::restore(call, body).await?,
+        Route::Post(PostCommand::Handover) => handover::answer(call).await?,
+        Route::Post(PostCommand::CloseSession) => close_session::answer(call).await?,
+        Route::Post(PostCommand::Shed) => shed::answer(call, body).await?,
         Route::Command(name) => run_command(call, name).await,
         Route::NeedsPost(command) => {
-            let fields = refusal(command.name(), "use POST".to_owned());
-            allowing("POST", json(StatusCode::METHOD_NOT_ALLOWED, &fields))
+            allowing("POST", json_error(command.name(), (StatusCode::METHOD_NOT_ALLOWED, "use POST")))
         }
         Route::WrongMethod(methods) => {
             let words = format!("this path allows only {methods}\n");
-            allowing(methods, text(StatusCode::METHOD_NOT_ALLOWED, "text/plain", words))
+            allowing(methods, plain_text(StatusCode::METHOD_NOT_ALLOWED, &words))
         }
-        Route::OnlyMetrics => {
-            text(StatusCode::NOT_FOUND, "text/plain", "the numbers are at /metrics\n".to_owned())
-        }
-    }
+        Route::OnlyMetrics => plain_text(StatusCode::NOT_FOUND, "the numbers are at /metrics\n"),
+    })
 }
 
-/// The tools find the local login through this page.
+/// `/livez`. For a local caller, a header names the directory in which the tools find the local login.
 fn liveness(call: HttpCall<'_>) -> Answer {
-    let mut answer = text(StatusCode::OK, "text/plain", "ok\n".to_owned());
+    let mut answer = plain_text(StatusCode::OK, "ok\n");
     if call.caller.is_on_this_host() {
         let directory = local_login::encode_directory(&call.service.setup.data_dir);
         let value = HeaderValue::try_from(directory).expect("Base64 is valid in a header");
@@ -283,19 +285,19 @@ fn liveness(call: HttpCall<'_>) -> Answer {
 
 async fn run_command(call: HttpCall<'_>, name: &str) -> Answer {
     let Some(command) = Command::find(name) else {
-        return json(StatusCode::OK, &refusal(name, format!("Unknown command: {name}")));
+        return json_error(name, (StatusCode::OK, format!("Unknown command: {name}")));
     };
     if command.is_guarded()
-        && let Err((status, words)) = call.may_run(command.word).await
+        && let Err(denial) = call.may_run(command.word).await
     {
-        return json(status, &refusal(command.names[0], words.to_owned()));
+        return json_error(command.names[0], denial);
     }
     if command.is_listing() {
         return listings::answer(call.service, command).await;
     }
     match call.service.run(command, call.query).await {
         Ok(reply) => json(StatusCode::OK, &reply),
-        Err(error) => json(StatusCode::OK, &refusal(command.names[0], error)),
+        Err(error) => json_error(command.names[0], (StatusCode::OK, error)),
     }
 }
 

@@ -1,7 +1,8 @@
 //! The AdminServer and the metrics for Prometheus, over HTTP.
 //!
-//! All of it runs on one thread of its own. Its data comes from the [`MetricsRegistry`], and lists from the cores, through the same
-//! [`Gather`] that four-letter words use. A client that is slow or silent costs a connection for a while, but delays no core.
+//! Both run on one thread of their own. The data comes from the [`MetricsRegistry`]. Lists come from the
+//! client cores, through the same [`Gather`] that four-letter commands use. A slow or idle HTTP client
+//! occupies a connection, but delays no core.
 
 pub mod audit;
 mod backup;
@@ -47,12 +48,11 @@ use crate::{
         session_scan::OperatorTask,
     },
 };
-use backup::Paces;
+use backup::BackupLimits;
 pub use backup::{BackupOptions, BeginAnew};
 use commands::{Command, Facts, Files};
 use console::{Probes, Recording, SAMPLE_EVERY};
-pub use guard::random_secret;
-pub use guard::{HttpCaller, Identify};
+pub use guard::{HttpCaller, Identify, random_secret};
 use output::{catalog, prometheus};
 use query::Query;
 use reply::JsonReply;
@@ -80,7 +80,7 @@ const LOG_TARGET: &str = "zkfast::admin";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The most threads for blocking work. A hung disk blocks only these, and the other replies continue.
-const READERS_MAX: usize = 4;
+const BLOCKING_THREADS_MAX: usize = 4;
 
 /// Passes an inquiry to a running client core. Returns false if none accepts it.
 pub type Inquire = Box<dyn Fn(&Inquiry) -> bool + Send + Sync>;
@@ -107,11 +107,12 @@ pub struct AdminSetup {
     pub skip_acl: bool,
     /// The options for taking and restoring snapshots.
     pub backup: BackupOptions,
-    /// Where snapshots and restores are audited.
+    /// The audit log, if it is enabled.
     pub audit: Option<AuditSender>,
     /// Host names by which a browser may call this server, beside `admin.allowedHosts`.
     pub own_hosts: Vec<String>,
-    /// Whether callers are verified by another trust store than clients are: their certificates prove no identity then.
+    /// Whether HTTP callers are verified by another trust store than clients. Their certificates then prove
+    /// no identity.
     pub ignores_subjects: bool,
     /// The quorum's trust store, if the client trust store is the primary one. A caller trusted only by the quorum's store is
     /// accepted without an identity.
@@ -120,7 +121,7 @@ pub struct AdminSetup {
     pub metrics_tls: Option<MetricsTls>,
     /// Whether this start follows a restore.
     pub is_restored: bool,
-    /// Where a member takes requests for a handover.
+    /// The queue of handover requests. `None` on a standalone server.
     pub handover: Option<Arc<HandoverRequests>>,
     /// The configuration of a member of an ensemble, by which the console finds the others.
     pub member: Option<Config>,
@@ -132,7 +133,7 @@ pub struct AdminSetup {
     pub client_addresses: Box<dyn Fn() -> [Option<SocketAddr>; 2] + Send + Sync>,
     /// Whether the TLS client port requires a certificate.
     pub clients_need_certificate: bool,
-    /// Whether `4lw.commands.whitelist` has a word now.
+    /// Whether `4lw.commands.whitelist` currently allows a command.
     pub is_whitelisted: Box<dyn Fn(Word) -> bool + Send + Sync>,
     /// The absolute path of the directory with the local login.
     pub data_dir: PathBuf,
@@ -158,7 +159,7 @@ pub enum Offer {
 }
 
 /// How long [`Admin::finish`] waits for the replies in progress.
-const FINISH: Duration = Duration::from_secs(1);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The AdminServer's thread. Dropping this value stops it.
 #[derive(Debug)]
@@ -169,27 +170,24 @@ pub struct Admin {
 }
 
 /// Starts the thread that serves these ports.
-///
-/// # Errors
-/// A thread or a file descriptor cannot be created.
 pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, setup: AdminSetup) -> io::Result<Admin> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .max_blocking_threads(READERS_MAX)
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
         // An idle thread never returns its freed memory. After it has ended, other threads can.
         .thread_keep_alive(Duration::from_millis(50))
         .build()?;
     let (stop, stopped) = oneshot::channel::<()>();
     let service = Arc::new(Service {
         keys: keys.clone(),
-        paces: Paces::of(keys, setup.is_restored),
+        backup_limits: BackupLimits::new(keys, setup.is_restored),
         hosts: origin::AllowedHosts::new(&keys.allowed_hosts, &setup.own_hosts),
         setup,
         feed_limits: feed::FeedLimits::default(),
         history: Recording::default(),
         probes: Probes::default(),
-        export_turn: Arc::new(Semaphore::new(1)),
-        history_turn: Arc::new(Semaphore::new(1)),
+        export_permit: Arc::new(Semaphore::new(1)),
+        history_permit: Arc::new(Semaphore::new(1)),
         parked_sessions: edit::parked::ParkedSessions::default(),
         large_values: Arc::new(Semaphore::new(tree::LARGE_VALUES_MAX)),
         child_pages: tree::ChildPages::default(),
@@ -203,23 +201,23 @@ pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, setup: AdminSet
     let thread = thread::Builder::new().name("admin".to_owned()).spawn(move || {
         memory::stay_small();
         runtime.block_on(async {
-            let room = Arc::new(seats::Seats::default());
+            let open = Arc::new(seats::HttpConnections::default());
             for (listener, offer) in ports {
                 if offer == Offer::Everything {
                     drop(tokio::spawn(probe(Arc::clone(&service))));
                 }
                 match tokio::net::TcpListener::from_std(listener) {
                     Ok(listener) => {
-                        let (service, room) = (Arc::clone(&service), Arc::clone(&room));
-                        drop(tokio::spawn(http::listen(listener, offer, service, room)))
+                        let (service, open) = (Arc::clone(&service), Arc::clone(&open));
+                        drop(tokio::spawn(http::listen(listener, offer, service, open)))
                     }
                     Err(error) => log::error!(target: LOG_TARGET, "cannot start the HTTP listener: {error}. ZooKeeper clients are not affected; fix the cause and restart"),
                 }
             }
-            drop(tokio::spawn(record(service)));
+            drop(tokio::spawn(take_samples(service)));
             // An error means that the sender was dropped, which is also a stop signal.
             if stopped.await.is_ok() {
-                let _ = tokio::time::timeout(FINISH, room.emptied()).await;
+                let _ = tokio::time::timeout(FINISH_TIMEOUT, open.wait_until_closed()).await;
             }
         });
         // Do not wait for threads that are blocked on a hung disk.
@@ -256,13 +254,13 @@ async fn probe(service: Arc<Service>) {
 }
 
 /// Takes the console's samples until the thread stops.
-async fn record(service: Arc<Service>) {
-    let mut pace = tokio::time::interval(SAMPLE_EVERY);
+async fn take_samples(service: Arc<Service>) {
+    let mut ticks = tokio::time::interval(SAMPLE_EVERY);
     let mut leader = None;
     loop {
-        pace.tick().await;
+        ticks.tick().await;
         let registry = &service.setup.registry;
-        // The list of events should say why a leader was lost.
+        // Probe a lost leader at once, so that the event list can give the cause.
         let (before, now) = (leader, registry.events().leader());
         if before.is_some() && before != now {
             service.probes.request();
@@ -280,12 +278,12 @@ struct Service {
     setup: AdminSetup,
     keys: AdminKeys,
     hosts: origin::AllowedHosts,
-    paces: Paces,
+    backup_limits: BackupLimits,
     feed_limits: feed::FeedLimits,
     history: Recording,
     probes: Probes,
-    export_turn: Arc<Semaphore>,
-    history_turn: Arc<Semaphore>,
+    export_permit: Arc<Semaphore>,
+    history_permit: Arc<Semaphore>,
     parked_sessions: edit::parked::ParkedSessions,
     large_values: Arc<Semaphore>,
     child_pages: tree::ChildPages,
@@ -306,10 +304,10 @@ impl Service {
         Duration::from_millis(self.keys.idle_timeout_ms.into())
     }
 
-    /// The answer to a command that is no listing.
+    /// Runs a command that is not a listing.
     async fn run(&self, command: &Command, query: &Query) -> Result<JsonReply<Value>, String> {
         let registry = &self.setup.registry;
-        match command.act() {
+        match command.word.act() {
             Act::ResetServer if registry.is_serving() => registry.reset(),
             Act::SetTraceMask => {
                 let mask = query.get("traceMask").and_then(|text| text.parse().ok());
@@ -328,7 +326,7 @@ impl Service {
         Ok(prometheus::page(&catalog::all(&self.status(Word::Mntr).await?), is_conventional))
     }
 
-    /// The server as `word` shows it.
+    /// The status snapshot for the four-letter command `word`.
     async fn status(&self, word: Word) -> Result<StatusSnapshot, String> {
         let gathered = self.gather(word).await?;
         let mut status = self.setup.registry.status(word);
@@ -338,7 +336,7 @@ impl Service {
         Ok(status)
     }
 
-    /// The rows of the cores, if `word` needs any and this server has a role.
+    /// Collects the client cores' rows, if `word` needs any and this server is serving.
     async fn gather(&self, word: Word) -> Result<Option<Arc<Gather>>, String> {
         if (word.needs_cores() || word == Word::Mntr) && self.setup.registry.is_serving() {
             self.ask_cores(word, None).await.map(Some)
@@ -347,7 +345,8 @@ impl Service {
         }
     }
 
-    /// Has every client core carry out `task`. It takes the route of `cons`, which reaches all cores and waits for no other listing.
+    /// Runs `task` on every client core. It is sent like `cons`, which reaches all cores and waits for no
+    /// other listing.
     async fn run_task(&self, task: OperatorTask) -> Result<(), String> {
         self.ask_cores(Word::Cons, Some(task)).await.map(drop)
     }

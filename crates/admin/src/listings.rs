@@ -4,7 +4,7 @@
 use super::{
     Service,
     commands::{Command, Facts, Files},
-    content::{Answer, Content, json, json_bytes, json_content, whole_with},
+    content::{Answer, Content, json_bytes, json_content, json_error, whole_with},
 };
 use crate::{
     metrics::{
@@ -12,7 +12,7 @@ use crate::{
         four_letter::Word,
         watch_list::{WatchRow, WatchRows},
     },
-    reply::{refusal, success},
+    reply::success,
     runtime::{gather::Gather, memory},
 };
 use hyper::StatusCode;
@@ -20,6 +20,9 @@ use serde::Serialize;
 use std::io::Write;
 use tokio::sync::oneshot;
 use zkfast_config::limits;
+
+/// The most JSON text that a watch adds to its path, for sizing the buffer.
+const ROW_OVERHEAD_BYTES: usize = 48;
 
 #[derive(Serialize)]
 struct WatchTotals {
@@ -32,7 +35,7 @@ struct WatchTotals {
 pub(crate) async fn answer(service: &Service, command: &'static Command) -> Answer {
     match print_listing(service, command).await {
         Ok(body) => json_content(body),
-        Err(error) => json(StatusCode::OK, &refusal(command.names[0], error)),
+        Err(error) => json_error(command.names[0], (StatusCode::OK, error)),
     }
 }
 
@@ -82,9 +85,10 @@ fn print(
     }
 }
 
-/// Prints the same text as [`json`], without a tree of values, which takes ten times the memory of the text.
+/// Prints the same text as `json_bytes`, without a tree of values, which takes ten times the memory of the
+/// text.
 fn print_watches(name: &str, mut rows: WatchRows<'_>, is_by_path: bool) -> Result<Vec<u8>, String> {
-    let mut out = Vec::with_capacity(rows.text_bytes(48).min(limits::JSON_LISTING_BYTES_MAX));
+    let mut out = Vec::with_capacity(rows.text_bytes(ROW_OVERHEAD_BYTES).min(limits::JSON_LISTING_BYTES_MAX));
     let path = |out: &mut Vec<u8>, row: &WatchRow<'_>| serde_json::to_writer(out, row.0).map_err(Into::into);
     let printed = if is_by_path {
         print_groups(&mut out, "path_to_session_ids", rows.by_path(), path, |out, row| {
@@ -100,7 +104,8 @@ fn print_watches(name: &str, mut rows: WatchRows<'_>, is_by_path: bool) -> Resul
     Ok(out)
 }
 
-/// The beginning of the answer, and a field with a list for each group.
+/// Prints the start of the reply, and the object `field`, which maps each group's `key` to a list of its
+/// items.
 fn print_groups<'r, 'a: 'r>(
     out: &mut Vec<u8>,
     field: &str,

@@ -1,7 +1,9 @@
-//! Keeps web pages from using an operator's browser against the AdminServer. Pure.
+//! Protects the AdminServer from web pages that an operator visits. It does no I/O.
 //!
-//! A page has two ways. With DNS rebinding its own host name resolves to this server, and it reads the answers: the `Host` header
-//! gives it away. Or it loads a URL of this server as a snapshot, which is enough for a command that changes something.
+//! There are two attacks. With DNS rebinding, the page's own host name resolves to this server, so the page
+//! can read the responses. The `Host` header reveals that. With cross-site request forgery, the page only
+//! loads a URL of this server, for example as an image, which is enough to run a command that changes
+//! something.
 //!
 //! Probes, scrapers and scripts may call the server by any name, so the checks go by headers that a page can neither remove nor
 //! forge: `Accept-Language`, `Sec-Fetch-*`, `Origin` and `Referer` (Fetch Standard, forbidden request headers).
@@ -23,7 +25,7 @@ pub(crate) struct AllowedHosts {
 }
 
 impl AllowedHosts {
-    /// `localhost`, IP addresses, and both lists.
+    /// Allows `localhost`, IP addresses, `admin.allowedHosts` and the server's own names.
     pub(crate) fn new(configured: &[String], own: &[String]) -> Self {
         let names = configured.iter().chain(own).map(String::as_str).chain(["localhost", "*.localhost"]);
         Self { names: names.map(name_of).collect(), is_configured: !configured.is_empty() }
@@ -32,9 +34,10 @@ impl AllowedHosts {
     /// Whether the request may come from a page whose name was rebound to this server. The peer's address
     /// tells nothing: behind a container's published port, a browser on the same machine has another one.
     pub(crate) fn is_rebound(&self, headers: &HeaderMap) -> bool {
-        // Browsers send it to HTTPS and to localhost alone. With another name a proxy has shown a certificate for that name.
-        let is_vouched = headers.contains_key(SITE);
-        !is_vouched
+        // Browsers send `Sec-Fetch-Site` only to localhost and over HTTPS. For any other name, a proxy has
+        // therefore presented a certificate for that name.
+        let is_name_verified = headers.contains_key(SITE);
+        !is_name_verified
             && header(headers, HOST)
                 .map(name_of)
                 .is_some_and(|name| name.parse::<IpAddr>().is_err() && !self.has(&name))
@@ -59,13 +62,12 @@ impl AllowedHosts {
     }
 }
 
-/// Whether a browser asks. Node.js sends a language too, with `Sec-Fetch-Mode` alone, as no browser does.
+/// Whether the request comes from a browser. Node.js also sends `Accept-Language`, but unlike a browser it
+/// sends `Sec-Fetch-Mode` without `Sec-Fetch-Site`.
 pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
     let is_node = headers.contains_key("sec-fetch-mode") && !headers.contains_key(SITE);
     !is_node
-        && (headers.contains_key(ACCEPT_LANGUAGE)
-            || headers.contains_key(ORIGIN)
-            || headers.contains_key(SITE))
+        && [ACCEPT_LANGUAGE.as_str(), ORIGIN.as_str(), SITE].iter().any(|name| headers.contains_key(*name))
 }
 
 fn header(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {

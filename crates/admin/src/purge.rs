@@ -1,8 +1,9 @@
 //! `autopurge.*`: removes old snapshots and logs at the start and then every `autopurge.purgeInterval` (rows O27,
 //! O123). `storage::purge` selects the files to delete.
 //!
-//! Without these keys Apache never deletes anything, and disks fill up. zkfast does the same in a directory that it did not
-//! create. It purges a directory that it created by default: here at startup, and after each snapshot (`pipeline`).
+//! Without these keys Apache never deletes anything, and disks fill up. zkfast does the same in a directory
+//! that it did not create. In a directory that it created, it purges by default: here at startup, and in the
+//! pipeline after each snapshot.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use zkfast_storage::{
 pub struct PurgeThread {
     /// Dropping this sender stops the thread.
     stop: Option<Sender<()>>,
-    helper: Option<JoinHandle<()>>,
+    thread: Option<JoinHandle<()>>,
 }
 
 /// Whether old files are purged by default, without configuration. Call it before anything is written to the directories.
@@ -46,10 +47,8 @@ pub fn is_unasked(keys: &PurgeKeys, dirs: &DataDirs) -> bool {
     is_unasked
 }
 
-/// Starts purging as `keys` say, or once if it [is unasked](is_unasked). `None` if nothing is removed.
-///
-/// # Errors
-/// No thread can be had.
+/// Starts the thread that purges at the configured interval. Without an interval, it purges once if
+/// [`is_unasked`] is set. Returns `None` if purging is off.
 pub fn start(
     keys: &PurgeKeys,
     is_unasked: bool,
@@ -58,7 +57,7 @@ pub fn start(
 ) -> io::Result<Option<PurgeThread>> {
     let Some(interval) = keys.interval.or(is_unasked.then_some(Duration::MAX)) else { return Ok(None) };
     let (dirs, kept) = (dirs.clone(), keys.retain_count as usize);
-    every(interval, move || purge_once(&dirs, kept, &mark)).map(Some)
+    run_periodically(interval, move || purge_once(&dirs, kept, &mark)).map(Some)
 }
 
 /// Runs and logs one purge. A failure costs disk space and nothing else, so the service goes on.
@@ -77,26 +76,26 @@ fn purge_once(dirs: &DataDirs, kept: usize, mark: &PurgeMark) {
     }
 }
 
-/// Runs `act` now and then every `interval`, on a thread of its own.
-fn every(interval: Duration, mut act: impl FnMut() + Send + 'static) -> io::Result<PurgeThread> {
+/// Runs `task` at once and then every `interval`, on a thread of its own.
+fn run_periodically(interval: Duration, mut task: impl FnMut() + Send + 'static) -> io::Result<PurgeThread> {
     let (stop, stopped) = mpsc::channel::<()>();
-    let helper = thread::Builder::new().name("purge".to_owned()).spawn(move || {
+    let thread = thread::Builder::new().name("purge".to_owned()).spawn(move || {
         memory::stay_small();
         loop {
-            act();
+            task();
             if stopped.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
                 return;
             }
         }
     })?;
-    Ok(PurgeThread { stop: Some(stop), helper: Some(helper) })
+    Ok(PurgeThread { stop: Some(stop), thread: Some(thread) })
 }
 
 impl Drop for PurgeThread {
     fn drop(&mut self) {
         drop(self.stop.take());
-        if let Some(helper) = self.helper.take()
-            && helper.join().is_err()
+        if let Some(thread) = self.thread.take()
+            && thread.join().is_err()
         {
             log::error!("the purge thread panicked");
         }
@@ -115,7 +114,7 @@ mod tests {
         let (acted, acts) = mpsc::channel();
         let alive = Arc::new(());
         let held = Arc::clone(&alive);
-        let purging = every(Duration::from_millis(1), move || {
+        let purging = run_periodically(Duration::from_millis(1), move || {
             let _ = (&held, acted.send(()));
         });
         for _ in 0..3 {
@@ -125,7 +124,7 @@ mod tests {
         assert_eq!(Arc::strong_count(&alive), 1, "the thread is gone");
     }
 
-    /// ZOOKEEPER-3231: nothing may go while there are too few good snapshots.
+    /// ZOOKEEPER-3231: no file may be deleted while there are too few valid snapshots.
     #[test]
     fn an_interval_of_zero_is_off_and_an_empty_directory_stays_as_it_is() {
         let dir = tempfile::tempdir().expect("temporary directory");

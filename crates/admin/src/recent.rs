@@ -9,31 +9,31 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// So many requests within a second are a flood.
+/// More requests than this within 1 s are a flood.
 const FLOOD: usize = 200;
-/// How old a page may be then.
+/// The oldest cached response that is served during a flood.
 const AGE_MAX: Duration = Duration::from_millis(500);
-/// More than there are names of such pages.
+/// The cache's capacity, which exceeds the number of cacheable paths.
 const PAGES_MAX: usize = 16;
 
-/// When numbers were asked for, and what was answered; the oldest first.
+/// The times of the last requests for metrics, and the last responses. Both are oldest first.
 #[derive(Default)]
 pub(crate) struct RecentPages {
-    asked: VecDeque<Instant>,
+    requests: VecDeque<Instant>,
     pages: VecDeque<(Uri, Instant, Response<Full<Bytes>>)>,
 }
 
 impl RecentPages {
     /// Counts a request, and returns a usable cached response, if any.
     pub(crate) fn find(&mut self, uri: &Uri, now: Instant) -> Option<Answer> {
-        self.asked.push_back(now);
-        let first = if self.asked.len() > FLOOD { self.asked.pop_front() } else { None }?;
+        self.requests.push_back(now);
+        let first = if self.requests.len() > FLOOD { self.requests.pop_front() } else { None }?;
         let (_, made, page) = self.pages.iter().rfind(|(own, ..)| own == uri)?;
         (now - first < Duration::from_secs(1) && now - *made < AGE_MAX)
             .then(|| page.clone().map(Content::Whole))
     }
 
-    /// Keeps a page that was begun at `made`.
+    /// Caches a response whose metrics were read at `made`.
     pub(crate) fn keep(&mut self, uri: Uri, made: Instant, answer: &Answer) {
         let Content::Whole(body) = answer.body() else { return };
         let mut page = Response::new(body.clone());
@@ -50,7 +50,7 @@ impl RecentPages {
 mod tests {
     use super::*;
 
-    /// Danger: a script reads numbers from before its own write; or in a flood they stand still.
+    /// Danger: a script reads metrics from before its own write, or the metrics freeze during a flood.
     #[test]
     fn page_is_cached_briefly_and_only_under_a_flood() {
         let (uri, start) = (Uri::from_static("/metrics"), Instant::now());

@@ -1,11 +1,11 @@
-//! An uploaded snapshot becomes the state of this server (O103), which runs alone.
+//! Replaces the state of a standalone server with an uploaded snapshot (O103).
 //!
 //! A restore must stay consistent with the state that clients have seen. So the restored state gets a new epoch, above all
 //! that they have seen; otherwise they would reject this server as outdated. No session survives: a client whose lock is newer
 //! than the snapshot, or whose lock was restored with it, gets a session expiry.
 //!
-//! The state is written as a snapshot beside the others. From then on it is the newest, with every older log below it, so that a
-//! crash at any moment leaves the old state or the new one. Then the process starts over (`command`).
+//! The state is written as one more snapshot, whose zxid is above all existing snapshots and logs. So a crash
+//! at any moment leaves the old state or the new one. `backup.rs` then restarts the process.
 
 use std::path::Path;
 use zkfast_storage::{
@@ -22,9 +22,9 @@ use zkfast_wire::{Epoch, Zxid};
 pub struct Restored {
     /// The last transaction of the snapshot that was uploaded.
     pub zxid: Zxid,
-    /// The last transaction of the state as it is now.
+    /// The last transaction of the restored state, in its new epoch.
     pub last: Zxid,
-    /// Nodes in it.
+    /// The number of restored znodes.
     pub znodes: usize,
 }
 
@@ -42,10 +42,8 @@ pub(crate) fn check_size(upload: &Path, limit_bytes: u64, taken_bytes: u64) -> R
     }
 }
 
-/// Writes the state of the snapshot in `upload` into `dirs`, above `last`, the last transaction of this server. Blocks.
-///
-/// # Errors
-/// Why it is no snapshot, or cannot be written, in words. Nothing has changed then.
+/// Writes the state of the snapshot in `upload` into `dirs`, above `last`, the last transaction of this
+/// server. Blocks. After an error, nothing has changed.
 pub fn restore(
     upload: &Path,
     dirs: &DataDirs,
@@ -67,7 +65,8 @@ pub fn restore(
     end_sessions(&mut tree, Zxid::new(Epoch(highest.0 + 1), 1))?;
     let znodes = tree.node_count();
     snapshot::write(tree.snapshot(), dirs, options, None).map_err(|error| {
-        // If only the sync of the directory failed, the file has its name. The next start would prefer it to all later writes.
+        // If only the directory's fsync failed, the file exists. The next start would prefer it to all later
+        // writes.
         let _ = std::fs::remove_file(&error.path);
         format!("cannot {} {}: {}", error.action, error.path.display(), error.source)
     })?;
@@ -104,8 +103,8 @@ mod tests {
         write(tree, 5, OpCode::Create, &Request::Create(OpCode::Create, create));
     }
 
-    /// O103. Danger: two clients hold one lock, since both the snapshot and its holder's session came back; or no client comes
-    /// back, since all have seen later transactions than this server has.
+    /// O103. Danger: two clients hold one lock, because the snapshot restored its holder's session. Or no
+    /// client reconnects, because all have seen later transactions than this server has.
     #[test]
     fn sessions_end_and_zxids_never_go_back() {
         let home = tempfile::tempdir().expect("temporary directory");
@@ -153,7 +152,7 @@ mod tests {
         }
     }
 
-    /// Danger: an operator who comes from Apache with a backup cannot have it back.
+    /// Danger: an operator cannot restore a backup that Apache has written.
     #[test]
     fn apache_snapshot_is_recognised_by_its_content() {
         let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/apache-3.9.5-plain");

@@ -7,7 +7,7 @@ use super::{Offer, commands::Command, shed};
 use hyper::Method;
 use zkfast_host::admin::routes;
 
-const READS: &str = "GET, HEAD";
+const READ_METHODS: &str = "GET, HEAD";
 
 /// A command that disturbs clients, and therefore needs POST.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,7 +71,7 @@ const PAGES: &[(&str, Route<'static>)] = &[
     ("/console/status", Route::Status),
 ];
 
-/// The commands that are no [`Command`].
+/// The commands that have their own handler instead of a row in `COMMANDS`.
 const OWN_HANDLERS: &[(&str, Route<'static>)] = &[
     ("", Route::CommandList),
     ("snapshot", Route::Snapshot),
@@ -108,7 +108,7 @@ impl<'a> Route<'a> {
         let command = command.map(Self::of_command);
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         let route = match offer {
-            Offer::Metrics if !is_read => Self::WrongMethod(READS),
+            Offer::Metrics if !is_read => Self::WrongMethod(READ_METHODS),
             Offer::Metrics if page == Some(Self::Metrics) => Self::Metrics,
             Offer::Metrics => Self::OnlyMetrics,
             Offer::Everything if method == Method::POST => Self::of_post(page, command),
@@ -142,7 +142,7 @@ impl<'a> Route<'a> {
             (Some(Self::Login), _) => Self::Login,
             (Some(Self::Tree), _) => Self::Edit,
             (_, Some(command @ (Self::Restore | Self::Post(_)))) => command,
-            _ => Self::WrongMethod(READS),
+            _ => Self::WrongMethod(READ_METHODS),
         }
     }
 

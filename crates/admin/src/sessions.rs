@@ -1,4 +1,4 @@
-//! The command `sessions`: the first sessions in some order. It is zkfast's own.
+//! The command `sessions`: the top sessions in a chosen order, such as by request rate. It is zkfast's own.
 //!
 //! Every server has all global sessions and their ephemerals. It has the address, identities, request rate and watches only of
 //! those that are connected to it.
@@ -10,13 +10,12 @@
 use super::{
     Service,
     commands::NOT_SERVING,
-    content::{Answer, json, text},
+    content::{Answer, HttpError, json_error, text},
     guard::HttpCall,
     query::Query,
 };
 use crate::{
     metrics::four_letter::Word,
-    reply::refusal,
     runtime::{
         reply_address::ConnectionId,
         session_scan::{EndedConnections, OperatorTask, ScanPiece, ScannedConnection, ScannedSession},
@@ -48,19 +47,16 @@ const IDENTITY_CHARS_MAX: usize = 128;
 /// `GET /commands/sessions?sort=rate&limit=100&filter=TEXT&addresses=opened`. Identities are not public, so
 /// the caller must be an administrator.
 pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    let HttpCall { service, query, .. } = call;
-    let refuse = |status, words: String| json(status, &refusal(SESSIONS, words));
-    if let Err((status, words)) = call.administrator().await {
-        return refuse(status, words.to_owned());
-    }
-    let wanted = match WantedListing::parse(query) {
-        Ok(wanted) => wanted,
-        Err(words) => return refuse(StatusCode::BAD_REQUEST, words),
-    };
-    match list(service, &wanted).await {
+    match checked_list(call).await {
         Ok(body) => text(StatusCode::OK, "application/json", body),
-        Err(words) => refuse(StatusCode::SERVICE_UNAVAILABLE, words),
+        Err(error) => json_error(SESSIONS, error),
     }
+}
+
+async fn checked_list(call: HttpCall<'_>) -> Result<String, HttpError> {
+    call.administrator().await?;
+    let wanted = WantedListing::parse(call.query).map_err(|words| (StatusCode::BAD_REQUEST, words))?;
+    list(call.service, &wanted).await.map_err(|words| HttpError(StatusCode::SERVICE_UNAVAILABLE, words))
 }
 
 struct WantedListing {
@@ -90,9 +86,9 @@ impl WantedListing {
 
 /// The counters of each connection when it was last seen.
 #[derive(Default)]
-struct CounterMarks(HashMap<ConnectionId, [u64; 3]>);
+struct LastCounters(HashMap<ConnectionId, [u64; 3]>);
 
-impl CounterMarks {
+impl LastCounters {
     /// The connection's new sessions, requests and bytes since it was last seen, or else since it began.
     fn advance(&mut self, connection: &ScannedConnection) -> [u64; 3] {
         let now =
@@ -104,12 +100,13 @@ impl CounterMarks {
 }
 
 async fn list(service: &Service, wanted: &WantedListing) -> Result<String, String> {
-    let _turn = service.session_listing.lock().await;
+    let _lock = service.session_listing.lock().await;
     let status = service.setup.registry.status(Word::Ruok);
     let server = status.settings.server_id.0;
-    let (mut marks, begun) = (CounterMarks::default(), Instant::now());
-    scan(service, |row| row.connection.iter().for_each(|found| _ = marks.advance(found))).await?;
-    // Only after the scan: a connection that ended before it was marked would count with its whole life.
+    let (mut last_counters, begun) = (LastCounters::default(), Instant::now());
+    scan(service, |row| row.connection.iter().for_each(|found| _ = last_counters.advance(found))).await?;
+    // Collect ended connections only after the first scan. One that the scan has not seen would count with
+    // all requests since it was opened.
     let ended = Arc::new(EndedConnections::default());
     if wanted.address_order.is_some() {
         service.run_task(OperatorTask::ReportEnds(Arc::downgrade(&ended))).await?;
@@ -132,7 +129,7 @@ async fn list(service: &Service, wanted: &WantedListing) -> Result<String, Strin
         if !wanted.filter.selects(row.id, Some(address), &identities) {
             return;
         }
-        let [opened, requests, bytes] = marks.advance(found);
+        let [opened, requests, bytes] = last_counters.advance(found);
         let load = AddressLoad {
             connections: is_open.into(),
             opened_per_second: opened,
@@ -210,9 +207,9 @@ pub(crate) fn names(identities: &[Id<'_>]) -> Vec<String> {
             None => format!("{}:{name}", id.scheme),
         }
     };
-    let mut proved = identities.iter().filter(|id| id.scheme != "ip");
-    let mut names: Vec<String> = proved.by_ref().take(IDENTITIES_MAX).map(name).collect();
-    names.extend(proved.next().map(|_| "...".to_owned()));
+    let mut authenticated = identities.iter().filter(|id| id.scheme != "ip");
+    let mut names: Vec<String> = authenticated.by_ref().take(IDENTITIES_MAX).map(name).collect();
+    names.extend(authenticated.next().map(|_| "...".to_owned()));
     names
 }
 

@@ -4,7 +4,7 @@
 use super::{
     TIMEOUT,
     backup::{Job, detach},
-    content::Answer,
+    content::HandlerResult,
     guard::HttpCall,
 };
 use crate::runtime::{audit::Audited, session_scan::OperatorTask};
@@ -29,31 +29,22 @@ struct ShedFields {
 }
 
 /// `POST /commands/shed_connections` with the body `{"percentage": 25}`.
-pub(crate) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
-    let job = match Job::admit(call, Audited::ShedConnections, None).await {
-        Ok(job) => job,
-        Err(answer) => return *answer,
-    };
+pub(crate) async fn answer(call: HttpCall<'_>, body: Incoming) -> HandlerResult {
+    let job = Job::admit(call, Audited::ShedConnections, None).await?;
     let percentage = match tokio::time::timeout(TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
         Ok(Ok(body)) => parse_percentage(&body.to_bytes()),
         Ok(Err(error)) => Err(unreadable(error)),
         Err(error) => Err(unreadable(error)),
     };
-    let percentage = match percentage {
-        Ok(percentage) => percentage,
-        Err(words) => return job.fail(StatusCode::BAD_REQUEST, words),
-    };
+    let percentage = percentage.map_err(|words| job.fail(StatusCode::BAD_REQUEST, words))?;
     let service = Arc::clone(call.service);
     detach(NAMES[0], async move {
         let count = Arc::new(AtomicUsize::new(0));
-        if let Err(words) =
-            service.run_task(OperatorTask::Shed { percentage, count: Arc::clone(&count) }).await
-        {
-            return job.fail(StatusCode::SERVICE_UNAVAILABLE, words);
-        }
+        let shed = service.run_task(OperatorTask::Shed { percentage, count: Arc::clone(&count) }).await;
+        shed.map_err(|words| job.fail(StatusCode::SERVICE_UNAVAILABLE, words))?;
         let count = count.load(Relaxed);
         log::info!("Shed {count} connections ({percentage}%), as {} asked.", job.caller());
-        job.succeed(ShedFields { connections_shed: count, percentage_requested: percentage })
+        Ok(job.succeed(ShedFields { connections_shed: count, percentage_requested: percentage }))
     })
     .await
 }

@@ -1,5 +1,5 @@
-//! The console's list of connections. It is filtered and cut here, so that a page can repeat its request
-//! beside 100,000 connections.
+//! The console's list of connections. The server filters and truncates it, so that the page can poll it even
+//! with 100,000 connections.
 
 use crate::{
     Service,
@@ -9,6 +9,9 @@ use crate::{
 use serde::Serialize;
 use std::cmp::Reverse;
 use zkfast_host::admin::session_list::{ClientFilter, LIMIT_DEFAULT};
+
+/// A session's latencies are its last, minimum, mean and maximum.
+const MEAN_LATENCY: usize = 2;
 
 #[derive(Serialize)]
 pub(super) struct BusiestConnections {
@@ -43,7 +46,7 @@ pub(super) async fn list(
     may_see_users: bool,
 ) -> Result<BusiestConnections, String> {
     let (filter, mut rows, mut count) = (ClientFilter::new(filter), Vec::new(), 0_u64);
-    let trim = |rows: &mut Vec<ConnectionStatus>| {
+    let keep_busiest = |rows: &mut Vec<ConnectionStatus>| {
         rows.sort_unstable_by_key(|row| (Reverse((row.outstanding, row.received)), row.peer));
         rows.truncate(LIMIT_DEFAULT);
     };
@@ -56,11 +59,11 @@ pub(super) async fn list(
             rows.push(ConnectionStatus { peer, ..found.status });
         }
         if rows.len() == 2 * LIMIT_DEFAULT {
-            trim(&mut rows);
+            keep_busiest(&mut rows);
         }
     })
     .await?;
-    trim(&mut rows);
+    keep_busiest(&mut rows);
     Ok(BusiestConnections { connections: rows.iter().map(row).collect(), connection_count: count })
 }
 
@@ -74,7 +77,7 @@ fn row(connection: &ConnectionStatus) -> ConnectionRow {
             id: session.id.to_string(),
             established_ms: session.established_ms,
             timeout_ms: session.timeout_ms,
-            mean_latency_ms: session.latency_ms[2],
+            mean_latency_ms: session.latency_ms[MEAN_LATENCY],
             last_operation: session.last_operation,
         }),
     }

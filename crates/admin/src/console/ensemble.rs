@@ -1,10 +1,11 @@
-//! The ensemble as this member sees it: its own state and the other members' replies. Pure.
+//! The console's view of the ensemble: this server's own state, combined with the probes of the other
+//! members.
 //!
-//! A link between two servers outweighs a probe of a client port, which may be closed to other members.
+//! A quorum link is better evidence than a probe of a client port, which may be closed to other members.
 
 use super::probes::{ProbeRound, Resources};
 use crate::metrics::snapshot::{Mode, QuorumStatus, StatusSnapshot, server_state};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use std::collections::BTreeSet;
 use zkfast_config::version;
 use zkfast_host::status::{
@@ -13,22 +14,28 @@ use zkfast_host::status::{
 };
 use zkfast_wire::{Ensemble, ServerId, ensemble::Member};
 
-/// One member.
-#[derive(Debug, Default)]
+/// A `Member` of `replies.d.ts`.
+#[derive(Debug, Default, Serialize)]
 pub(super) struct MemberView {
-    pub(super) id: ServerId,
-    pub(super) is_self: bool,
-    /// Its role, or `looking`, `syncing`, `not connected`, `down` or `unknown`.
-    pub(super) state: String,
-    /// Why it did not reply.
-    pub(super) problem: Option<String>,
-    /// Transactions that it lacks.
-    pub(super) behind: Option<u64>,
+    pub(super) id: i64,
     host: String,
-    is_observer: bool,
+    /// The role by the configuration, whether the member runs or not.
+    role: &'static str,
+    /// The current role, or `looking`, `syncing`, `not connected`, `down` or `unknown`.
+    pub(super) state: String,
+    /// The reason why the member did not reply to the probe.
+    pub(super) problem: Option<String>,
+    pub(super) is_self: bool,
+    /// Whether this server has a link to the member. `None` if unknown: a learner has one only to its leader.
+    is_linked: Option<bool>,
+    /// The number of transactions that the member lacks.
+    pub(super) behind: Option<u64>,
+    queued_packets: Option<u64>,
     version: Option<String>,
+    #[serde(serialize_with = "hexadecimal")]
     zxid: Option<u64>,
     clients: Option<u64>,
+    #[serde(flatten)]
     resources: Resources,
 }
 
@@ -38,28 +45,11 @@ impl MemberView {
     }
 }
 
-/// A `Member` of `replies.d.ts`.
-#[derive(Serialize)]
-pub(super) struct MemberRow<'a> {
-    id: i64,
-    host: &'a str,
-    /// By the configuration, whether the member runs or not.
-    role: &'static str,
-    state: &'a str,
-    problem: Option<&'a str>,
-    is_self: bool,
-    /// `None` if unknown: a learner has a link only to its leader.
-    is_linked: Option<bool>,
-    behind: Option<u64>,
-    queued_packets: Option<u64>,
-    version: Option<&'a str>,
-    zxid: Option<String>,
-    clients: Option<u64>,
-    resident_bytes: Option<u64>,
-    disk_free_bytes: Option<u64>,
+fn hexadecimal<S: Serializer>(zxid: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
+    zxid.map(|zxid| format!("{zxid:#x}")).serialize(serializer)
 }
 
-/// All members.
+/// All members, and the health of the ensemble.
 #[derive(Debug)]
 pub(super) struct EnsembleView {
     pub(super) members: Vec<MemberView>,
@@ -67,7 +57,8 @@ pub(super) struct EnsembleView {
     pub(super) leaders: Vec<ServerId>,
     /// Whether any member is seen to lead or to follow.
     pub(super) has_quorum: bool,
-    /// How many more may fail. `None` without a quorum, or if it depends on members that cannot be asked.
+    /// How many more voters may fail. `None` without a quorum, or if it depends on members that cannot be
+    /// probed.
     pub(super) failure_tolerance: Option<usize>,
     /// Why members could not lead, as this server and the others report it.
     pub(super) obstacles: Vec<Obstacle>,
@@ -76,13 +67,19 @@ pub(super) struct EnsembleView {
 impl EnsembleView {
     pub(super) fn of(status: &StatusSnapshot, quorum: &QuorumStatus, round: &ProbeRound) -> Self {
         let ensemble = Ensemble::parse(&quorum.membership).unwrap_or_default();
-        let view = |member: &Member| MemberView {
-            id: member.id,
-            host: member.addresses.first().map(|address| address.host.clone()).unwrap_or_default(),
-            is_observer: member.observer,
-            ..match member.id == status.settings.server_id {
-                true => own(status),
-                false => other(status, quorum, member, round),
+        let leads = status.mode == Mode::Leader;
+        let view = |member: &Member| {
+            let is_self = member.id == status.settings.server_id;
+            let link = quorum.links.iter().find(|link| link.server == Some(member.id));
+            let is_linked = is_self || link.is_some();
+            MemberView {
+                id: member.id.0,
+                host: member.addresses.first().map(|address| address.host.clone()).unwrap_or_default(),
+                role: if quorum.led_by == Some(member.id) { "leader" } else { learner_role(member.observer) },
+                is_self,
+                is_linked: (is_linked || leads).then_some(is_linked),
+                queued_packets: link.filter(|_| leads).map(|link| link.queued_packets),
+                ..if is_self { own_view(status) } else { probed_view(status, quorum, member, round) }
             }
         };
         let mut members: Vec<MemberView> = ensemble.members.iter().map(view).collect();
@@ -91,20 +88,18 @@ impl EnsembleView {
         for member in members.iter_mut().filter(|member| member.is_in_ensemble() && member.state != "leader")
         {
             let zxid = if member.is_self { round.own_zxid.0 as u64 } else { member.zxid.unwrap_or_default() };
-            member.behind = match status.mode {
-                Mode::Leader => quorum
-                    .learners
-                    .iter()
-                    .find(|learner| learner.server == member.id)
-                    .and_then(|learner| learner.behind),
-                _ => member.zxid.and(leader_zxid).map(|leader| cluster::lag(leader, zxid)),
+            member.behind = if leads {
+                let learner = quorum.learners.iter().find(|learner| learner.server.0 == member.id);
+                learner.and_then(|learner| learner.behind)
+            } else {
+                member.zxid.and(leader_zxid).map(|leader| cluster::lag(leader, zxid))
             };
         }
         let tolerance = |counts_unknown: bool| {
             let is_up =
                 |member: &MemberView| member.is_in_ensemble() || counts_unknown && member.state == "unknown";
             cluster::failure_tolerance(&ensemble, |id| {
-                members.iter().any(|member| member.id == id && is_up(member))
+                members.iter().any(|member| member.id == id.0 && is_up(member))
             })
         };
         let leaders = leaders(quorum, round);
@@ -116,36 +111,6 @@ impl EnsembleView {
             leaders,
             members,
         }
-    }
-
-    /// The field `servers` of `/console/status`.
-    pub(super) fn servers(&self, status: &StatusSnapshot, quorum: &QuorumStatus) -> Vec<MemberRow<'_>> {
-        let leads = status.mode == Mode::Leader;
-        let rows = self.members.iter().map(|member| {
-            let link = quorum.links.iter().find(|link| link.server == Some(member.id));
-            let is_linked = member.is_self || link.is_some();
-            MemberRow {
-                id: member.id.0,
-                host: &member.host,
-                role: if quorum.led_by == Some(member.id) {
-                    "leader"
-                } else {
-                    learner_role(member.is_observer)
-                },
-                state: &member.state,
-                problem: member.problem.as_deref(),
-                is_self: member.is_self,
-                is_linked: (is_linked || leads).then_some(is_linked),
-                behind: member.behind,
-                queued_packets: link.filter(|_| leads).map(|link| link.queued_packets),
-                version: member.version.as_deref(),
-                zxid: member.zxid.map(|zxid| format!("{zxid:#x}")),
-                clients: member.clients,
-                resident_bytes: member.resources.resident_bytes,
-                disk_free_bytes: member.resources.disk_free_bytes,
-            }
-        });
-        rows.collect()
     }
 }
 
@@ -161,9 +126,8 @@ fn learner_role(is_observer: bool) -> &'static str {
     if is_observer { "observer" } else { "follower" }
 }
 
-fn own(status: &StatusSnapshot) -> MemberView {
+fn own_view(status: &StatusSnapshot) -> MemberView {
     MemberView {
-        is_self: true,
         state: server_state(status.mode, status.quorum.as_ref()).to_owned(),
         version: version::full().split(',').next().map(str::to_owned),
         zxid: Some(status.last_zxid.0 as u64),
@@ -176,7 +140,12 @@ fn own(status: &StatusSnapshot) -> MemberView {
     }
 }
 
-fn other(status: &StatusSnapshot, quorum: &QuorumStatus, member: &Member, round: &ProbeRound) -> MemberView {
+fn probed_view(
+    status: &StatusSnapshot,
+    quorum: &QuorumStatus,
+    member: &Member,
+    round: &ProbeRound,
+) -> MemberView {
     let probed = round.others.iter().find(|other| other.target.id == member.id);
     let own_state = server_state(status.mode, Some(quorum));
     let is_linked = quorum.links.iter().any(|link| link.server == Some(member.id));

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How far two samples are apart.
+/// The interval between two samples.
 pub(crate) const SAMPLE_EVERY: Duration = Duration::from_secs(2);
 
 /// Ten minutes.
@@ -23,17 +23,17 @@ const SAMPLES_MAX: usize = 300;
 /// The activity between two samples.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(crate) struct Sample {
-    /// Reads answered, a second.
+    /// Reads per second.
     pub(crate) reads: f64,
-    /// Writes answered, a second.
+    /// Writes per second.
     pub(crate) writes: f64,
     /// The p99 of reads, microseconds; `None` if there was none.
     pub(crate) read_us: Option<u64>,
-    /// The same of writes.
+    /// The p99 of writes, microseconds.
     pub(crate) write_us: Option<u64>,
-    /// The same of flushes of the log.
+    /// The p99 of log flushes, microseconds.
     pub(crate) flush_us: Option<u64>,
-    /// Requests in the server at its end.
+    /// The outstanding requests at the time of the sample.
     pub(crate) outstanding: u64,
 }
 
@@ -99,19 +99,19 @@ struct Recorder {
 }
 
 impl Recording {
-    /// Adds a sample. `totals` are of the whole run, whatever `srst` says.
+    /// Adds a sample. `totals` count from the server's start, and `srst` does not reset them.
     pub(crate) fn note(&self, now: Instant, totals: Totals, status: &StatusSnapshot) {
         let mut recorder = locked(&self.0);
         if let Some((then, before)) = &recorder.last {
             let between = totals.since(before);
             let seconds = now.duration_since(*then).as_secs_f64().max(0.001);
-            let us = |reading: &Reading| (reading.count() > 0).then(|| reading.quantile(0.99) / 1000);
+            let p99_us = |reading: &Reading| (reading.count() > 0).then(|| reading.quantile(0.99) / 1000);
             let sample = Sample {
                 reads: between.read_latency.count() as f64 / seconds,
                 writes: between.update_latency.count() as f64 / seconds,
-                read_us: us(&between.read_latency),
-                write_us: us(&between.update_latency),
-                flush_us: us(&between.flush_latency),
+                read_us: p99_us(&between.read_latency),
+                write_us: p99_us(&between.update_latency),
+                flush_us: p99_us(&between.flush_latency),
                 outstanding: status.outstanding,
             };
             if recorder.samples.len() == SAMPLES_MAX {

@@ -1,15 +1,15 @@
-//! The check of a console's login, and the tickets that carry it across a reload, so that the browser stores
-//! no password.
+//! `/console/login`: verifies the password of a console user, and issues tickets. The page stores a ticket
+//! instead of the password, so that the login survives a reload.
 //!
-//! A ticket is a random name for an `Authorization` header. It exists only in this server's memory, and is
-//! valid only from the address and the certificate that logged in. It is not a cookie, because browsers send
-//! cookies to every port of a host, and on behalf of other pages.
+//! A ticket is a random token that stands for an `Authorization` header. It exists only in this server's
+//! memory, and is valid only from the address and the certificate that logged in. It is not a cookie, because
+//! browsers send cookies to every port of a host, and on behalf of other pages.
 
 use crate::{
-    content::{Answer, json},
+    content::{Answer, HttpError, json, json_error},
     guard::{Denial, HttpCall, HttpCaller, random_secret},
     metrics::mutex::locked,
-    reply::{refusal, success},
+    reply::success,
     tree::{ReadAccess, visitor},
 };
 use hyper::{
@@ -28,26 +28,28 @@ use zkfast_client::path;
 use zkfast_tree::NodeRef;
 
 const TICKET_HEADER: &str = "x-console-ticket";
-/// A page in a background tab can renew its ticket only once a minute.
+/// An unused ticket expires after this time. A page in a background tab can renew it only once a minute.
 const IDLE_MAX: Duration = Duration::from_secs(5 * 60);
 const AGE_MAX: Duration = Duration::from_secs(12 * 3600);
-/// Any password makes a digest, so anybody can get tickets. A new ticket never displaces another.
+/// The digest scheme accepts any password, so anybody can get tickets. At these limits a new ticket is
+/// refused, so that strangers cannot evict the ticket of an operator.
 const TICKETS_MAX: usize = 256;
 const TICKETS_PER_ADDRESS_MAX: usize = 64;
-/// How long the tree is searched for an ACL that names a login, as long as for a name.
+/// The time limit of [`is_verified`]'s search of the tree. The console's search for a name has the same
+/// limit.
 const VERIFY_TIME: Duration = Duration::from_secs(2);
 
 const EXPIRED: Denial = (StatusCode::GONE, "The login has expired. Log in again.");
 
 struct LoginTicket {
-    name: String,
+    token: String,
     authorization: Vec<u8>,
     holder: TicketHolder,
     issued: Instant,
     used: Instant,
 }
 
-/// The address, whether it uses TLS, and the subject of the certificate.
+/// The caller that may use a ticket: its address, whether it uses TLS, and the subject of its certificate.
 type TicketHolder = (IpAddr, bool, Option<String>);
 
 fn holder_of(caller: &HttpCaller) -> TicketHolder {
@@ -55,8 +57,8 @@ fn holder_of(caller: &HttpCaller) -> TicketHolder {
 }
 
 impl LoginTicket {
-    fn is_named(&self, name: &HeaderValue) -> bool {
-        self.name.as_bytes().ct_eq(name.as_bytes()).into()
+    fn has_token(&self, token: &HeaderValue) -> bool {
+        self.token.as_bytes().ct_eq(token.as_bytes()).into()
     }
 }
 
@@ -72,10 +74,10 @@ impl LoginTickets {
         caller: &HttpCaller,
         now: Instant,
     ) -> Result<(), Denial> {
-        let Some(name) = headers.get(TICKET_HEADER) else { return Ok(()) };
+        let Some(token) = headers.get(TICKET_HEADER) else { return Ok(()) };
         self.expire(now);
         let mut tickets = locked(&self.0);
-        let ticket = tickets.iter_mut().find(|ticket| ticket.is_named(name));
+        let ticket = tickets.iter_mut().find(|ticket| ticket.has_token(token));
         let ticket = ticket.filter(|ticket| ticket.holder == holder_of(caller)).ok_or(EXPIRED)?;
         ticket.used = now;
         headers.insert(AUTHORIZATION, HeaderValue::from_bytes(&ticket.authorization).map_err(|_| EXPIRED)?);
@@ -87,17 +89,18 @@ impl LoginTickets {
         locked(&self.0).retain(|ticket| now < ticket.used + IDLE_MAX && now < ticket.issued + AGE_MAX);
     }
 
-    /// `None` if there is no room. The login then lasts until the page is reloaded.
+    /// Returns the token of a new ticket, or `None` at a limit. The login then lasts until the page is
+    /// reloaded.
     fn issue(&self, authorization: &[u8], caller: &HttpCaller, now: Instant) -> Option<String> {
         let mut tickets = locked(&self.0);
         let own_count = tickets.iter().filter(|ticket| ticket.holder.0 == caller.peer.ip()).count();
         if tickets.len() >= TICKETS_MAX || own_count >= TICKETS_PER_ADDRESS_MAX {
             return None;
         }
-        let name = random_secret()?;
+        let token = random_secret()?;
         let (authorization, holder) = (authorization.to_vec(), holder_of(caller));
-        tickets.push(LoginTicket { name: name.clone(), authorization, holder, issued: now, used: now });
-        Some(name)
+        tickets.push(LoginTicket { token: token.clone(), authorization, holder, issued: now, used: now });
+        Some(token)
     }
 }
 
@@ -111,68 +114,68 @@ enum LoginReply {
 /// `POST /console/login` issues a ticket, or renews the request's ticket, and reports whether the caller is
 /// an administrator. `?out=true` revokes that ticket. `?verify=PATH` only checks the password.
 pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    let reply = match (call.identities(), call.query.get("verify")) {
-        (Err((status, words)), _) => Err((status, words.to_owned())),
-        (Ok(_), Some(path)) => {
-            is_verified(call, path).await.map(|is_verified| LoginReply::Verified { is_verified })
-        }
-        (Ok(_), None) => {
-            let is_administrator = call.administrator().await.is_ok();
-            Ok(LoginReply::LoggedIn { ticket: ticket_of(call), is_administrator })
-        }
-    };
-    match reply {
+    match login(call).await {
         Ok(fields) => json(StatusCode::OK, &success("login").prepend(fields)),
-        Err((status, words)) => json(status, &refusal("login", words)),
+        Err(error) => json_error("login", error),
     }
 }
 
-fn ticket_of(call: HttpCall<'_>) -> Option<String> {
+async fn login(call: HttpCall<'_>) -> Result<LoginReply, HttpError> {
+    call.identities()?;
+    if let Some(path) = call.query.get("verify") {
+        return Ok(LoginReply::Verified { is_verified: is_verified(call, path).await? });
+    }
+    let is_administrator = call.administrator().await.is_ok();
+    Ok(LoginReply::LoggedIn { ticket: issue_or_revoke_ticket(call), is_administrator })
+}
+
+/// Returns the token that the page must store. A request that has a ticket keeps it, unless it logs out.
+fn issue_or_revoke_ticket(call: HttpCall<'_>) -> Option<String> {
     let tickets = &call.service.tickets;
     match call.headers.get(TICKET_HEADER) {
-        Some(name) if call.query.get("out") == Some("true") => {
-            locked(&tickets.0).retain(|ticket| !ticket.is_named(name));
+        Some(token) if call.query.get("out") == Some("true") => {
+            locked(&tickets.0).retain(|ticket| !ticket.has_token(token));
             None
         }
-        Some(name) => name.to_str().ok().map(str::to_owned),
+        Some(token) => token.to_str().ok().map(str::to_owned),
         None => tickets.issue(call.headers.get(AUTHORIZATION)?.as_bytes(), call.caller, Instant::now()),
     }
 }
 
-/// Whether the digest login is a super user's, or an ACL names it. The server has no list of users, and any
-/// password makes a digest, so this is the only evidence that a password is right.
+/// Whether the caller's digest identity is a super user or appears in an ACL. The server has no list of users
+/// and accepts any password, so this is the only evidence that a password is right.
 ///
-/// Only the znode at `path` and those that the caller can list count. It could try the password on them
-/// through a client port too.
-async fn is_verified(call: HttpCall<'_>, path: &str) -> Result<bool, (StatusCode, String)> {
+/// The search covers only the znode at `path` and the znodes that the caller can list. That reveals nothing
+/// new: the caller could test the password against the same znodes through a client port.
+async fn is_verified(call: HttpCall<'_>, path: &str) -> Result<bool, HttpError> {
     // The address and the certificate prove nothing about the password.
     let login = call.headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"digest "));
-    let proved = login.and_then(|login| (call.service.setup.identify)("digest", Some(login), call.caller));
-    let Some(proved) = proved else { return Ok(false) };
-    if proved.iter().any(|id| id.scheme == "super") {
+    let identities =
+        login.and_then(|login| (call.service.setup.identify)("digest", Some(login), call.caller));
+    let Some(identities) = identities else { return Ok(false) };
+    if identities.iter().any(|id| id.scheme == "super") {
         return Ok(true);
     }
     let (mut visitor, path) = (visitor(call).await?, path.to_owned());
     let search = move || {
-        let is_named = |node: NodeRef<'_>| node.acl().iter().any(|entry| proved.contains(&entry.id));
+        let has_identity = |node: NodeRef<'_>| node.acl().iter().any(|entry| identities.contains(&entry.id));
         visitor.proceed()?;
-        if visitor.reader.node(&path).is_some_and(is_named) {
+        if visitor.reader.node(&path).is_some_and(has_identity) {
             return Ok(true);
         }
-        let (until, mut hidden) = (Instant::now() + VERIFY_TIME, None::<String>);
+        let (deadline, mut unreadable_subtree) = (Instant::now() + VERIFY_TIME, None::<String>);
         let flow = visitor.walk("/", |node, access| {
-            if hidden.as_ref().is_none_or(|top| path::relative(top, node.path()).is_none()) {
-                if is_named(node) {
+            if unreadable_subtree.as_ref().is_none_or(|top| path::relative(top, node.path()).is_none()) {
+                if has_identity(node) {
                     return ControlFlow::Break(true);
                 }
-                hidden = (access == ReadAccess::Denied).then(|| node.path().to_owned());
+                unreadable_subtree = (access == ReadAccess::Denied).then(|| node.path().to_owned());
             }
-            if Instant::now() < until { ControlFlow::Continue(()) } else { ControlFlow::Break(false) }
+            if Instant::now() < deadline { ControlFlow::Continue(()) } else { ControlFlow::Break(false) }
         })?;
         Ok(flow.break_value() == Some(true))
     };
-    let found: Result<bool, Denial> = tokio::task::spawn_blocking(search).await.unwrap_or(Ok(false));
-    found.map_err(|(status, words)| (status, words.to_owned()))
+    tokio::task::spawn_blocking(search).await.unwrap_or(Ok(false))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The web console: its page, the server status that it shows every 2 s, and descriptions of problems.
 //!
-//! The page has nothing from outside: its scripts, and the chart library uPlot, are in this program. `jsconfig.json` checks their types.
+//! The page loads no external resources: its scripts and the chart library uPlot are compiled into the
+//! server. `jsconfig.json` configures the type check of the scripts.
 
 mod connections;
 mod ensemble;
@@ -13,12 +14,13 @@ use super::{
     Service,
     content::{Answer, json, text},
     guard::HttpCall,
+    page::escape_attribute,
     reply::success,
     tree::visitor,
 };
 use crate::metrics::{four_letter::Word, snapshot::server_state};
 use connections::BusiestConnections;
-use ensemble::{EnsembleView, MemberRow};
+use ensemble::{EnsembleView, MemberView};
 use history::SampleColumns;
 pub(crate) use history::{Recording, SAMPLE_EVERY};
 use hyper::{
@@ -55,21 +57,22 @@ const FILES: &[(&str, &str, &str)] = &[
     ("znodes/tree.js", JAVASCRIPT, include_str!("znodes/tree.js")),
     ("znodes/value.js", JAVASCRIPT, include_str!("znodes/value.js")),
     ("style.css", CSS, include_str!("style.css")),
-    // The chart library, as its package has it.
+    // The chart library, unchanged from its npm package.
     ("uplot.js", JAVASCRIPT, include_str!("uplot/uPlot.iife.min.js")),
     ("uplot.css", CSS, include_str!("uplot/uPlot.min.css")),
     ("uplot.txt", "text/plain;charset=utf-8", include_str!("uplot/LICENSE")),
 ];
 
-/// Nothing runs or loads but what this server sends as a file of its own, and nobody frames it.
+/// The page may run and load only this server's own files, and no other page may frame it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// A file of the page by its path; `commands` is where the commands are.
+/// The console's file at `path`. `commands` is `admin.commandURL`.
 pub fn file(path: &str, commands: &str) -> Option<Answer> {
-    let escaped = || commands.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;");
     let (kind, body) = match path {
-        "/" | "/console" => ("text/html;charset=utf-8", PAGE.replace("{{commands}}", &escaped())),
+        "/" | "/console" => {
+            ("text/html;charset=utf-8", PAGE.replace("{{commands}}", &escape_attribute(commands)))
+        }
         _ => {
             let (_, kind, text) =
                 FILES.iter().find(|(name, ..)| path.strip_prefix("/console/") == Some(name))?;
@@ -114,8 +117,8 @@ impl BusyRow {
     }
 }
 
-/// `/console/busiest?connections=FILTER`. Not among the metrics: each new path would be a series for
-/// Prometheus to keep.
+/// `/console/busiest?connections=FILTER`. These rates are not metrics, because Prometheus would store a
+/// series for each new path.
 pub(crate) async fn busiest(call: HttpCall<'_>) -> Answer {
     let may_see_sessions = call.may_run(Word::Cons).await.is_ok();
     let connections = match call.query.get("connections").filter(|_| may_see_sessions) {
@@ -138,10 +141,8 @@ pub(crate) async fn busiest(call: HttpCall<'_>) -> Answer {
     let sessions =
         busiest.sessions.into_iter().filter(|_| may_see_sessions).map(|((session, mut peer), rates)| {
             peer.set_ip(peer.ip().to_canonical());
-            BusyRow::new(
-                BusySubject::Session { session: session.to_string(), address: peer.to_string() },
-                rates,
-            )
+            let subject = BusySubject::Session { session: session.to_string(), address: peer.to_string() };
+            BusyRow::new(subject, rates)
         });
     let fields = BusiestReply { connections, paths, sessions: sessions.collect(), subtrees };
     json(StatusCode::OK, &success("busiest").append(fields))
@@ -157,7 +158,7 @@ struct StatusReply<'a> {
     last_zxid: String,
     problems: Vec<String>,
     severity: &'static str,
-    servers: Option<Vec<MemberRow<'a>>>,
+    servers: Option<&'a [MemberView]>,
     has_quorum: bool,
     failure_tolerance: Option<usize>,
     events: Vec<EventRow>,
@@ -190,11 +191,11 @@ struct CurrentLoad {
 /// `/console/status`.
 pub(crate) async fn status(service: &Service) -> Answer {
     let round = if service.setup.member.is_some() { service.probes.recent().await } else { Arc::default() };
-    // It needs nothing of the cores: it is shown when they hang, too.
+    // This status needs no reply from the client cores, so the console shows it even when they hang.
     let status = service.setup.registry.status(Word::Mntr);
-    let ensemble = status.quorum.as_ref().map(|quorum| (EnsembleView::of(&status, quorum, &round), quorum));
+    let ensemble = status.quorum.as_ref().map(|quorum| EnsembleView::of(&status, quorum, &round));
     let (samples, recent) = service.history.read();
-    let (problems, severity) = verdict::judged(&status, recent, ensemble.as_ref().map(|(view, _)| view));
+    let (problems, severity) = verdict::assess(&status, recent, ensemble.as_ref());
     let events = service.setup.registry.events().recent().into_iter().map(|event| EventRow {
         age_ms: event.at.elapsed().as_millis() as u64,
         text: event.text,
@@ -209,9 +210,9 @@ pub(crate) async fn status(service: &Service) -> Answer {
         last_zxid: status.last_zxid.to_string(),
         problems,
         severity,
-        servers: ensemble.as_ref().map(|(view, quorum)| view.servers(&status, quorum)),
-        has_quorum: ensemble.as_ref().is_none_or(|(view, _)| view.has_quorum),
-        failure_tolerance: ensemble.as_ref().and_then(|(view, _)| view.failure_tolerance),
+        servers: ensemble.as_ref().map(|view| &view.members[..]),
+        has_quorum: ensemble.as_ref().is_none_or(|view| view.has_quorum),
+        failure_tolerance: ensemble.as_ref().and_then(|view| view.failure_tolerance),
         events: events.collect(),
         now: CurrentLoad {
             connections: status.connections_open,

@@ -1,9 +1,11 @@
 //! Probes the other members for the console: frequently while a console is open, otherwise occasionally for the event list.
 //!
-//! One round runs at a time, however many browsers ask, and on a thread that may block.
+//! A round probes each other member once. One round runs at a time, on a blocking thread, however many
+//! browsers are open.
 
 use crate::metrics::{MetricsRegistry, four_letter::Word};
-use rustls::ClientConfig;
+use rustls::{ClientConfig, ClientConnection};
+use serde::Serialize;
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -25,16 +27,16 @@ use zkfast_wire::{Ensemble, ServerId, Zxid};
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The least time between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Between two rounds that nobody asks for. Apache's servers log a line for each.
+/// The time between two rounds while no console is open. Apache's servers log a line for each probe.
 const IDLE_PAUSE: Duration = Duration::from_secs(30);
-/// A round that is younger is shown unless the next one is quick.
+/// If the last round is younger than `RECENT`, a request waits only `SHORT_WAIT` for the next round.
 const RECENT: Duration = Duration::from_secs(5);
-const QUICK: Duration = Duration::from_millis(300);
+const SHORT_WAIT: Duration = Duration::from_millis(300);
 /// The longest reply to `mntr` that is read.
 const MNTR_BYTES_MAX: usize = 256 << 10;
 
 /// The machine resources from a member's `mntr`.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Resources {
     pub(super) resident_bytes: Option<u64>,
     pub(super) disk_free_bytes: Option<u64>,
@@ -46,7 +48,7 @@ pub(super) struct ProbeRound {
     ended: Option<Instant>,
     /// This server's last transaction when the others were asked.
     pub(super) own_zxid: Zxid,
-    /// Its leader at that time.
+    /// This server's leader at that time.
     pub(super) led_by: Option<ServerId>,
     pub(super) others: Vec<MemberStatus>,
     /// Why members could not lead, as the others report it.
@@ -54,7 +56,7 @@ pub(super) struct ProbeRound {
     pub(super) resources: BTreeMap<ServerId, Resources>,
 }
 
-/// The last round, and the way to ask for another.
+/// The last round, and the signal that requests another.
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
     last: watch::Sender<Arc<ProbeRound>>,
@@ -67,30 +69,31 @@ impl Probes {
         self.wanted.notify_one();
     }
 
-    /// A recent round.
+    /// Returns the last round. If that is older than [`PAUSE`], it first waits a limited time for a new one.
     pub(super) async fn recent(&self) -> Arc<ProbeRound> {
         let mut rounds = self.last.subscribe();
         let age = rounds.borrow().ended.map_or(Duration::MAX, |ended| ended.elapsed());
         if age > PAUSE {
             self.request();
-            let _ = timeout(if age < RECENT { QUICK } else { 2 * REPLY_TIMEOUT }, rounds.changed()).await;
+            let _ =
+                timeout(if age < RECENT { SHORT_WAIT } else { 2 * REPLY_TIMEOUT }, rounds.changed()).await;
         }
         Arc::clone(&rounds.borrow())
     }
 
-    /// Makes the rounds, for ever.
+    /// Runs the rounds until the admin thread stops.
     pub(crate) async fn run(&self, cfg: Config, registry: Arc<MetricsRegistry>) {
         let mut prober = Prober { cfg, registry, tls: None };
         loop {
             let is_wanted = timeout(IDLE_PAUSE, self.wanted.notified()).await.is_ok();
-            // A member that cannot be asked logs a warning for each try.
+            // A member that rejects probes logs a warning for each, so idle rounds skip it.
             let last = Arc::clone(&self.last.borrow());
             let unknown =
                 last.others.iter().filter(|other| !is_wanted && matches!(other.state, State::Unknown(_)));
             let skipped = unknown.cloned().collect();
             let round = tokio::task::spawn_blocking(move || (prober.round(skipped, is_wanted), prober));
-            let Ok((round, back)) = round.await else { return };
-            prober = back;
+            let Ok((round, returned_prober)) = round.await else { return };
+            prober = returned_prober;
             self.last.send_replace(Arc::new(round));
             tokio::time::sleep(PAUSE).await;
         }
@@ -105,7 +108,7 @@ struct Prober {
 }
 
 impl Prober {
-    /// Asks all others but the `skipped`, whose last state is kept.
+    /// Probes all other members except `skipped`, which keep their last state.
     fn round(&mut self, mut skipped: Vec<MemberStatus>, wants_resources: bool) -> ProbeRound {
         let cfg = &self.cfg;
         let status = self.registry.status(Word::Ruok);
@@ -114,7 +117,7 @@ impl Prober {
         let ensemble =
             committed.filter(|found| !found.members.is_empty()).unwrap_or_else(|| cfg.ensemble.clone());
         let mut targets = cluster::targets_of(cfg, &ensemble);
-        // A member that was removed is forgotten, and one that has moved is asked again.
+        // Drop a skipped member that was removed, and probe one whose address has changed.
         skipped.retain(|other| targets.contains(&other.target));
         targets.retain(|target| {
             Some(target.id) != cfg.server_id && skipped.iter().all(|other| other.target.id != target.id)
@@ -132,7 +135,7 @@ impl Prober {
             self.tls = None;
         }
         self.note_events(&others);
-        // The others are taken to have this server's whitelist.
+        // Assume that the others have this server's `4lw.commands.whitelist`.
         let asks_mntr = wants_resources && cfg.whitelist.allows("mntr");
         let deadline = Instant::now() + REPLY_TIMEOUT;
         let serving = others.iter().filter(|other| asks_mntr && other.serving().is_some());
@@ -143,7 +146,8 @@ impl Prober {
         ProbeRound { ended: Some(Instant::now()), own_zxid, led_by, others, obstacles, resources }
     }
 
-    /// Quorum links are more reliable than probes: a leader has them to its learners, and a learner to its leader.
+    /// Adds the members that went down or came back to the event list. A member with a quorum link to this
+    /// server is left out, because the link is more reliable than a probe.
     fn note_events(&self, others: &[MemberStatus]) {
         let (now, mut events) = (Instant::now(), self.registry.events());
         let leader = events.leader();
@@ -165,10 +169,9 @@ impl Prober {
         let left = deadline.checked_duration_since(Instant::now())?;
         let socket = cluster::connect(target.address.as_ref()?, deadline).ok()?;
         let tls = match target.is_tls {
-            true => Some(
-                rustls::ClientConnection::new(self.tls.clone()?, socket.peer_addr().ok()?.ip().into())
-                    .ok()?,
-            ),
+            true => {
+                Some(ClientConnection::new(self.tls.clone()?, socket.peer_addr().ok()?.ip().into()).ok()?)
+            }
             false => None,
         };
         let reply = four_letter_command_over(socket, tls, "mntr", left, MNTR_BYTES_MAX).ok()?;

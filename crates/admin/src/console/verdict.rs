@@ -1,4 +1,4 @@
-//! Describes the current problems, most severe first. Pure.
+//! Describes the current problems for the console, most severe first. It does no I/O.
 
 use super::{
     ensemble::{EnsembleView, MemberView},
@@ -8,14 +8,14 @@ use crate::metrics::snapshot::{DiskSpace, Mode, StatusSnapshot, server_state};
 use zkfast_config::limits::FILES_RESERVED;
 use zkfast_host::status::{cluster::split_brain, obstacles::sentences};
 
-/// A follower that lags by fewer is only busy.
+/// A lag of fewer transactions is normal under load, and is not reported.
 const BEHIND_MIN: u64 = 1000;
-/// A flush that takes longer is felt by clients.
+/// Clients notice a log flush that takes longer.
 const FLUSH_US_MAX: u64 = 100_000;
 
-/// Problems to show on the console, none if all is well; and `ok`, `warning`, or `critical` if this server refuses
-/// writes or its data are in doubt.
-pub(super) fn judged(
+/// The problems to show, and their severity: `ok`, `warning`, or `critical` if this server refuses writes,
+/// its data may be wrong, or there are two leaders.
+pub(super) fn assess(
     status: &StatusSnapshot,
     recent: Sample,
     ensemble: Option<&EnsembleView>,
@@ -61,7 +61,7 @@ fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
                 .to_owned(),
         );
     }
-    found.extend(memory(&status.memory));
+    found.extend(memory_problem(&status.memory));
     for disk in status.disks.iter().filter(|disk| status.log_space_low == 0 && is_nearly_full(disk)) {
         let words = format!(
             "A disk has only {} MiB of free space left: free some, or writes will soon be refused.",
@@ -84,7 +84,7 @@ fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
     if status.totals.count("snapshot_error_count") > 0 {
         found.push("A snapshot has failed since the start, and without new ones the log keeps growing: its log lines say why.".to_owned());
     }
-    // Clients are refused before the server's own reserve is touched.
+    // Warn at 90 % of the descriptors that clients may use. The server reserves the rest for itself.
     let (open, most) = status.files;
     if most > FILES_RESERVED && open >= most.saturating_sub(FILES_RESERVED) / 10 * 9 {
         found.push(format!(
@@ -96,7 +96,7 @@ fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
     found
 }
 
-fn memory(memory: &crate::metrics::MemoryStatus) -> Option<String> {
+fn memory_problem(memory: &crate::metrics::MemoryStatus) -> Option<String> {
     let state = match (memory.is_low, memory.is_near_limit()) {
         (true, _) => "The memory limit is reached: writes that grow the tree are refused.",
         (false, true) => "The memory limit is near: writes that grow the tree will soon be refused.",
@@ -109,34 +109,32 @@ fn memory(memory: &crate::metrics::MemoryStatus) -> Option<String> {
     ))
 }
 
-/// As the alert `ZooKeeperDiskSpaceLow` has it.
+/// The same threshold as in the alert `ZooKeeperDiskSpaceLow`: 10 % of the disk, and at most 10 GiB.
 fn is_nearly_full(disk: &DiskSpace) -> bool {
     disk.free_bytes < (disk.total_bytes / 10).min(10 << 30)
 }
 
 /// The problems of the members that this server can detect.
 fn member_problems(view: &EnsembleView, leads: bool) -> Vec<String> {
-    // Only a leader compares two servers at one instant.
+    // Only a leader sees two zxids at the same instant. Probes take time, so their difference is less exact.
     let behind_min = if leads { BEHIND_MIN } else { 10 * BEHIND_MIN };
     let problem = |member: &MemberView| {
         let words = match (member.state.as_str(), &member.problem) {
-            (_, _) if member.is_in_ensemble() => {
-                format!(
-                    "is {} transactions behind",
-                    thousands(member.behind.filter(|behind| *behind >= behind_min)?)
-                )
+            _ if member.is_in_ensemble() => {
+                let behind = member.behind.filter(|behind| *behind >= behind_min)?;
+                format!("is {} transactions behind", thousands(behind))
             }
-            (_, _) if member.is_self => return None,
+            _ if member.is_self => return None,
             ("syncing", _) => "is catching up".to_owned(),
             ("unknown", _) => return None,
-            (_, _) if leads => "is not connected to this leader".to_owned(),
+            _ if leads => "is not connected to this leader".to_owned(),
             ("down", Some(problem)) => format!("does not answer ({problem})"),
             _ => "runs, but has no leader".to_owned(),
         };
         Some(format!("Server {} {words}.", member.id))
     };
     let mut found: Vec<String> = view.members.iter().filter_map(problem).collect();
-    // An ensemble of two never tolerates a failure: that is no news.
+    // An ensemble of two never tolerates a failure, so warn only if a member is missing.
     if view.failure_tolerance == Some(0)
         && view.members.iter().any(|member| !member.is_in_ensemble())
         && let Some(last) = found.last_mut()
@@ -147,7 +145,7 @@ fn member_problems(view: &EnsembleView, leads: bool) -> Vec<String> {
     found
 }
 
-/// `12,000`.
+/// Formats a number as in `12,000`.
 fn thousands(number: u64) -> String {
     let mut text = number.to_string();
     for at in (1..text.len().saturating_sub(2)).rev().step_by(3) {
@@ -173,7 +171,7 @@ mod tests {
 
     /// The view of server 1 of three, which is in `peer_state`, has `links`, and got these replies from 2 and
     /// 3.
-    fn seen(
+    fn assessment(
         peer_state: &str,
         links: &[i64],
         replies: [State; 2],
@@ -229,7 +227,7 @@ mod tests {
             round.others.push(MemberStatus { target, state });
         }
         let view = EnsembleView::of(&status, &quorum, &round);
-        let (problems, severity) = judged(&status, Sample::default(), Some(&view));
+        let (problems, severity) = assess(&status, Sample::default(), Some(&view));
         (problems, severity, view.failure_tolerance)
     }
 
@@ -245,7 +243,7 @@ mod tests {
         let (leading, following) = ("leading - broadcast", "following - broadcast");
         let check = |state, links: &[i64], replies, problems: &[&str], severity, tolerance| {
             let problems = problems.iter().map(|problem| (*problem).to_owned()).collect();
-            assert_eq!(seen(state, links, replies), (problems, severity, tolerance));
+            assert_eq!(assessment(state, links, replies), (problems, severity, tolerance));
         };
         check(following, &[2], [serving("leader"), serving("follower")], &[], "ok", Some(1));
         check(following, &[2], [down(), serving("follower")], &[], "ok", Some(1));
@@ -283,7 +281,7 @@ mod tests {
         let status = registry.status(Word::Ruok);
         let view = EnsembleView::of(&status, &quorum, &ProbeRound::default());
         let problem = "Server 0 could not lead if it were elected: a write to its dataDir hangs.";
-        assert_eq!(judged(&status, Sample::default(), Some(&view)), (vec![problem.to_owned()], "warning"));
+        assert_eq!(assess(&status, Sample::default(), Some(&view)), (vec![problem.to_owned()], "warning"));
     }
 
     /// Danger: the on-call operator sees only metrics, with no description of the problem.

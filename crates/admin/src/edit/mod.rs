@@ -1,7 +1,7 @@
 //! Changes of the tree from the console, with `admin.console.writable=true`.
 //!
-//! Each is a short session over a pair of sockets, with the caller's identity. So ACLs, quotas, the audit log and the ensemble
-//! treat it as they treat any client, and there is no second way into the tree.
+//! Each change is made by a short session over a socket pair, with the caller's identities. So ACLs, quotas,
+//! the audit log and the ensemble treat it like any client's write, and there is no second way into the tree.
 
 pub(crate) mod parked;
 mod subtree;
@@ -9,9 +9,9 @@ mod subtree;
 use super::{
     Inquire, Service, TIMEOUT,
     commands::NOT_SERVING,
-    content::{Answer, json},
+    content::{Answer, json, json_error},
     guard::{Denial, HttpCall, PROOF_OF_ORIGIN},
-    reply::{refusal, success},
+    reply::success,
     tree::room_for_value,
 };
 use crate::runtime::inquiry::{Inquiry, LocalConnection};
@@ -35,15 +35,17 @@ use zkfast_wire::{
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// The xid and the operation, which count towards `jute.maxbuffer`.
 const REQUEST_HEADER_BYTES: usize = 8;
-/// The session's timeout, should its end be lost.
+/// The session's timeout. It ends the session if the close request is lost.
 const SESSION_MS: i32 = 10_000;
 
-const UNKNOWN: Denial =
+const OUTCOME_UNKNOWN: Denial =
     (StatusCode::SERVICE_UNAVAILABLE, "The server has not answered. Check whether the change was made.");
 const NO_NODE: Denial = (StatusCode::NOT_FOUND, "There is no such node.");
 const NO_PARENT: Denial = (StatusCode::NOT_FOUND, "The parent of this node does not exist.");
 const TOO_LARGE: Denial =
     (StatusCode::PAYLOAD_TOO_LARGE, "The value and its path are larger than jute.maxbuffer allows.");
+const UNKNOWN_ACTION: Denial =
+    (StatusCode::BAD_REQUEST, "Say do=create, or do=set, do=delete or do=acl with the node's version.");
 const LOCKS_OUT: Denial = (
     StatusCode::PRECONDITION_REQUIRED,
     "This ACL does not give you the admin permission: you could not change it again.",
@@ -57,7 +59,7 @@ pub(crate) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
     }
     match change(call, body).await {
         Ok(()) => json(StatusCode::OK, &success("edit")),
-        Err((status, words)) => json(status, &refusal("edit", words.to_owned())),
+        Err(denial) => json_error("edit", denial),
     }
 }
 
@@ -87,7 +89,7 @@ async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
     let path = query.get("path").unwrap_or_default();
     let data = (query.get("null") != Some("true")).then_some(&bytes[..]);
     let change = match (query.get("do"), query.get("version").and_then(|text| text.parse().ok())) {
-        (Some("create"), _) => CreateMode::Persistent.request(path, data, &acl_above(service, path).await?),
+        (Some("create"), _) => CreateMode::Persistent.request(path, data, &parent_acl(service, path).await?),
         (Some("set"), Some(version)) => Request::SetData(SetDataRequest { path: path.into(), data, version }),
         (Some("delete"), Some(version)) => Request::Delete(PathVersion { path: path.into(), version }),
         (Some("acl"), Some(version)) => {
@@ -97,12 +99,7 @@ async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
             }
             Request::SetAcl(SetAclRequest { path: path.into(), acl: Some(acl), version })
         }
-        _ => {
-            return Err((
-                StatusCode::BAD_REQUEST,
-                "Say do=create, or do=set, do=delete or do=acl with the node's version.",
-            ));
-        }
+        _ => return Err(UNKNOWN_ACTION),
     };
     let (digest, op, mut body) = (digest_of(headers), change.op(), Vec::new());
     change.encode(&mut body);
@@ -111,7 +108,7 @@ async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
     }
     let socket = connect_as(call)?;
     let code = tokio::task::spawn_blocking(move || exchange(socket, digest.as_deref(), op, &body)).await;
-    in_words(code.ok().flatten().ok_or(UNKNOWN)?)
+    code_to_result(code.ok().flatten().ok_or(OUTCOME_UNKNOWN)?)
 }
 
 /// The `user:password` of the caller's login.
@@ -120,7 +117,7 @@ fn digest_of(headers: &HeaderMap) -> Option<Vec<u8>> {
 }
 
 /// A new node gets the ACL of its parent: an open one would be a hole in a protected tree.
-async fn acl_above(service: &Service, path: &str) -> Result<Vec<Acl<'static>>, Denial> {
+async fn parent_acl(service: &Service, path: &str) -> Result<Vec<Acl<'static>>, Denial> {
     let reader = service.reader().await.map_err(|_| (StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING))?;
     let parent = path.rsplit_once('/').map(|(parent, _)| parent).filter(|parent| !parent.is_empty());
     Ok(reader.node(parent.unwrap_or("/")).ok_or(NO_PARENT)?.acl().to_vec())
@@ -130,10 +127,12 @@ async fn acl_above(service: &Service, path: &str) -> Result<Vec<Acl<'static>>, D
 fn connect_as(call: HttpCall<'_>) -> Result<UnixStream, Denial> {
     let HttpCall { service, caller, .. } = call;
     let is_operator = call.identities()?.iter().any(|id| id.scheme == local_login::SCHEME);
-    connect(&service.setup.inquire, caller.peer, caller.subject.clone(), is_operator).map_err(|_| UNKNOWN)
+    connect(&service.setup.inquire, caller.peer, caller.subject.clone(), is_operator)
+        .map_err(|_| OUTCOME_UNKNOWN)
 }
 
-/// A connection with a client core; closed if none takes it.
+/// Passes one end of a socket pair to a client core, and returns the other. It is closed if no core accepts
+/// it.
 pub(crate) fn connect(
     inquire: &Inquire,
     peer: SocketAddr,
@@ -162,7 +161,7 @@ fn parse_acl(body: &[u8]) -> Result<Vec<Acl<'static>>, Denial> {
         StatusCode::BAD_REQUEST,
         "An ACL needs one entry at least, each with scheme, id and perms.",
     ))?;
-    // The server would take a password for a hash, store it for all to read, and let nobody in.
+    // Catch a password in place of its hash. The server would store it readably, and no login would match it.
     let is_hashed = |id: &str| {
         id.split_once(':')
             .is_some_and(|(_, hash)| BASE64_STANDARD.decode(hash).is_ok_and(|hash| hash.len() >= 16))
@@ -197,7 +196,7 @@ fn open_session(socket: UnixStream, digest: Option<&[u8]>) -> Option<Client> {
     Some(client)
 }
 
-/// The reply to the change, whose body is encoded; `None` if there is none.
+/// Sends one encoded request in a new session. Returns the code of the reply, or `None` if none arrives.
 fn exchange(socket: UnixStream, digest: Option<&[u8]>, op: OpCode, body: &[u8]) -> Option<ErrorCode> {
     let mut client = open_session(socket, digest)?;
     let pending = client.submit_raw(op, |out| out.extend_from_slice(body));
@@ -206,7 +205,7 @@ fn exchange(socket: UnixStream, digest: Option<&[u8]>, op: OpCode, body: &[u8]) 
     reply.ok().map(|reply| reply.code)
 }
 
-fn in_words(code: ErrorCode) -> Result<(), Denial> {
+fn code_to_result(code: ErrorCode) -> Result<(), Denial> {
     Err(match code {
         ErrorCode::OK => return Ok(()),
         ErrorCode::NO_NODE => NO_NODE,

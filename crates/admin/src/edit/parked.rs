@@ -1,17 +1,19 @@
-//! Keeps the session of a subtree's deletion between two requests of the page.
+//! Parked sessions. The console deletes a large subtree with many HTTP requests, which share one ZooKeeper
+//! session. The session is parked here between two of those requests.
 
+use crate::metrics::mutex::locked;
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use zkfast_client::Client;
 use zkfast_wire::{Id, Zxid};
 
-/// The page repeats its request at once, unless it was stopped or closed.
+/// How long a session stays parked. The page sends its next request at once, unless it was stopped or closed.
 const PARKED_TIME: Duration = Duration::from_secs(5);
 
-/// One confirmed deletion. It has the identities of its session, so no other caller gets them.
+/// Identifies a deletion. It includes the session's identities, so no other caller can take the session.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct DeletionKey {
     pub(super) identities: Vec<Id<'static>>,
@@ -26,16 +28,16 @@ pub(crate) struct ParkedSessions(Arc<Mutex<HashMap<DeletionKey, (Instant, Client
 
 impl ParkedSessions {
     pub(super) fn take(&self, key: &DeletionKey) -> Option<Client> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(key).map(|(_, client)| client)
+        locked(&self.0).remove(key).map(|(_, client)| client)
     }
 
     /// Closes the session unless it is taken in time. A session that this one replaces expires.
     pub(super) fn park(&self, key: DeletionKey, client: Client) {
         let (parked, since) = (Arc::clone(&self.0), Instant::now());
-        parked.lock().unwrap_or_else(PoisonError::into_inner).insert(key.clone(), (since, client));
+        locked(&parked).insert(key.clone(), (since, client));
         tokio::spawn(async move {
             tokio::time::sleep(PARKED_TIME).await;
-            let mut parked = parked.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut parked = locked(&parked);
             if parked.get(&key).is_some_and(|(latest, _)| *latest == since)
                 && let Some((_, mut client)) = parked.remove(&key)
             {

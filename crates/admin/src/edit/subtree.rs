@@ -5,19 +5,20 @@
 //! has confirmed, so it also ends beside a client that keeps creating znodes.
 //!
 //! The requests share one session, so that the history shows one deletion with one undo command. If that
-//! session is lost, the reply's undo command names all sessions, which the page passes on. The page also
-//! passes on those of an unfinished deletion of the same znodes: either command alone would restore a part.
+//! session is lost, the page sends the earlier sessions in the parameter `earlier`, and the undo command
+//! names them all. It does the same after an unfinished deletion of the same znodes, because either undo
+//! command alone would restore only a part.
 //!
 //! Each round finds a few znodes with a new reader, and drops the reader before it deletes them: a reader
 //! would keep the deleted znodes in memory.
 
 use super::{
-    REQUEST_HEADER_BYTES, UNKNOWN, authorised, connect_as, digest_of, in_words, open_session,
+    OUTCOME_UNKNOWN, REQUEST_HEADER_BYTES, authorised, code_to_result, connect_as, digest_of, open_session,
     parked::DeletionKey,
 };
 use crate::{
-    content::{Answer, json},
-    guard::{Denial, HttpCall},
+    content::{Answer, HttpError, json},
+    guard::HttpCall,
     query::{Query, parse_zxid},
     reply::{refusal, success},
     tree::{ReadAccess, Visitor, history::client_address, visitor},
@@ -46,16 +47,10 @@ const ROUND_BYTES: usize = 256 << 10;
 const MULTI_ZNODES: usize = 64;
 /// Requests from 16 KiB wait while the memory pool is empty.
 const MULTI_BYTES: usize = 15 << 10;
-/// What a multi adds to each path: a header, the length and a version. Its end takes less.
+/// The bytes that a multi adds to each path: a header, the length and a version. Its end marker is shorter.
 const DELETE_OVERHEAD_BYTES: usize = 9 + 4 + 4;
 /// The longest pause after a multi.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-
-type Failure = (StatusCode, String);
-
-fn failure((status, words): Denial) -> Failure {
-    (status, words.to_owned())
-}
 
 /// A znode to delete.
 struct Target {
@@ -70,12 +65,12 @@ struct Deleted {
     bytes: u64,
 }
 
-/// What a request reports, also after a failure.
+/// The result of a request, which is reported after a failure too.
 #[derive(Default)]
 struct Report {
     deleted: Deleted,
     /// The deletes of this request and of the earlier ones.
-    whole: Option<BulkDeletion>,
+    undo: Option<BulkDeletion>,
 }
 
 /// The state of the subtree after a request.
@@ -109,14 +104,14 @@ pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
     let mut report = Report::default();
     let (status, reply, remains) = match delete(call, &mut report).await {
         Ok(remains) => (StatusCode::OK, success("edit"), Some(remains)),
-        Err((status, words)) => (status, refusal("edit", words), None),
+        Err(HttpError(status, words)) => (status, refusal("edit", words), None),
     };
-    let (dirs, whole) = (&call.service.setup.dirs, report.whole.as_ref());
+    let (dirs, undo) = (&call.service.setup.dirs, report.undo.as_ref());
     let fields = DeletionReply {
-        undo: whole.map(|whole| whole.command_on_server(dirs, client_address(call.service))),
-        earlier: whole.map(|whole| {
-            let sessions = Vec::from_iter(whole.sessions.iter().map(ToString::to_string));
-            format!("{}:{}", whole.before, sessions.join(":"))
+        undo: undo.map(|undo| undo.command_on_server(dirs, client_address(call.service))),
+        earlier: undo.map(|undo| {
+            let sessions = Vec::from_iter(undo.sessions.iter().map(ToString::to_string));
+            format!("{}:{}", undo.before, sessions.join(":"))
         }),
         deleted_znodes: report.deleted.znodes,
         deleted_bytes: report.deleted.bytes,
@@ -139,7 +134,7 @@ fn earlier_requests(query: &Query, now: Zxid) -> Option<(Zxid, Vec<SessionId>)> 
 }
 
 /// The session of the previous request if it still works, or else a new one; and its [`settled_zxid`].
-async fn session(call: HttpCall<'_>, key: &DeletionKey) -> Result<(Client, Zxid), Failure> {
+async fn session(call: HttpCall<'_>, key: &DeletionKey) -> Result<(Client, Zxid), HttpError> {
     let HttpCall { service, headers, .. } = call;
     let settled = |mut client: Client| settled_zxid(&mut client, "/").ok().map(|zxid| (client, zxid));
     if let Some(client) = service.parked_sessions.take(key)
@@ -147,22 +142,22 @@ async fn session(call: HttpCall<'_>, key: &DeletionKey) -> Result<(Client, Zxid)
     {
         return Ok(resumed);
     }
-    let (socket, digest) = (connect_as(call).map_err(failure)?, digest_of(headers));
+    let (socket, digest) = (connect_as(call)?, digest_of(headers));
     let opened = blocking(move || open_session(socket, digest.as_deref()).and_then(settled)).await?;
-    opened.ok_or_else(|| failure(UNKNOWN))
+    Ok(opened.ok_or(OUTCOME_UNKNOWN)?)
 }
 
-async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, Failure> {
+async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, HttpError> {
     let HttpCall { service, query, .. } = call;
-    let identities = authorised(call).map_err(failure)?;
+    let identities = authorised(call)?;
     let top = query.get("path").filter(|top| top.starts_with('/'));
     let Some((top, through)) = top.zip(query.get("through").and_then(parse_zxid)) else {
         let words = "path must begin with /, and through must be a zxid such as 0x1f.";
-        return Err(failure((StatusCode::BAD_REQUEST, words)));
+        return Err((StatusCode::BAD_REQUEST, words).into());
     };
     if top == "/" || path::relative(ZOOKEEPER, top).is_some() {
         let words = "The console does not delete / or the znodes of /zookeeper.";
-        return Err(failure((StatusCode::BAD_REQUEST, words)));
+        return Err((StatusCode::BAD_REQUEST, words).into());
     }
     let key = DeletionKey { identities, top: top.to_owned(), through };
     let (client, now) = session(call, &key).await?;
@@ -172,7 +167,7 @@ async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, Fail
     let root = root.unwrap_or(top).to_owned();
     let own = client.granted().session;
     sessions.extend((!sessions.contains(&own)).then_some(own));
-    let whole = report.whole.insert(BulkDeletion { root, sessions, before, after: None });
+    let undo = report.undo.insert(BulkDeletion { root, sessions, before, after: None });
     let mut deletion = Deletion {
         client,
         top: top.to_owned(),
@@ -203,13 +198,13 @@ async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, Fail
             client.close();
             after
         };
-        whole.after = blocking(close).await?;
+        undo.after = blocking(close).await?;
     }
     outcome
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| failure(UNKNOWN))
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, HttpError> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| HttpError::from(OUTCOME_UNKNOWN))
 }
 
 /// One request in progress.
@@ -224,7 +219,7 @@ struct Deletion {
 }
 
 impl Deletion {
-    fn round(&mut self, mut visitor: Visitor) -> Result<Remains, Failure> {
+    fn round(&mut self, mut visitor: Visitor) -> Result<Remains, HttpError> {
         let mut busy_since = Instant::now();
         let targets = self.find_targets(&mut visitor)?;
         if targets.is_empty() {
@@ -247,13 +242,13 @@ impl Deletion {
     }
 
     /// The first znodes without children, each followed by the ancestors that have no other child.
-    fn find_targets(&self, visitor: &mut Visitor) -> Result<Vec<Target>, Failure> {
+    fn find_targets(&self, visitor: &mut Visitor) -> Result<Vec<Target>, HttpError> {
         let (mut targets, mut bytes) = (Vec::new(), 0);
         let flow = visitor.walk(&self.top, |node, access| {
-            // As `deleteall` does, it needs to list each znode.
+            // Like the shell's `deleteall`, the deletion needs the permission to list each znode.
             if access == ReadAccess::Denied {
                 let words = format!("The ACL of {} does not let you read it. Log in, perhaps.", node.path());
-                return ControlFlow::Break(Some((StatusCode::FORBIDDEN, words)));
+                return ControlFlow::Break(Some(HttpError(StatusCode::FORBIDDEN, words)));
             }
             let mut next = (node.num_children() == 0 && node.stat().czxid <= self.through).then_some(node);
             while let Some(node) = next {
@@ -267,7 +262,7 @@ impl Deletion {
             }
             ControlFlow::Continue(())
         });
-        flow.map_err(failure)?.break_value().flatten().map_or(Ok(targets), Err)
+        flow?.break_value().flatten().map_or(Ok(targets), Err)
     }
 
     /// How many of the first `targets` fit into one request; at least one.
@@ -280,8 +275,8 @@ impl Deletion {
         fitting.count().max(1)
     }
 
-    fn delete(&mut self, targets: &[Target]) -> Result<(), Failure> {
-        let unknown = |_| failure(UNKNOWN);
+    fn delete(&mut self, targets: &[Target]) -> Result<(), HttpError> {
+        let unknown = |_| HttpError::from(OUTCOME_UNKNOWN);
         let pending = self.client.submit_verbatim(&Request::Multi(targets.iter().map(request).collect()));
         let response = self.client.wait(pending).map_err(unknown)?;
         let failed =
@@ -317,7 +312,7 @@ fn request(target: &Target) -> Request<'_> {
     Request::Delete(PathVersion { path: target.path.as_str().into(), version: -1 })
 }
 
-fn refused(target: &Target, code: ErrorCode) -> Failure {
-    let (status, words) = in_words(code).err().unwrap_or(UNKNOWN);
-    (status, format!("Cannot delete {}: {words}", target.path))
+fn refused(target: &Target, code: ErrorCode) -> HttpError {
+    let (status, words) = code_to_result(code).err().unwrap_or(OUTCOME_UNKNOWN);
+    HttpError(status, format!("Cannot delete {}: {words}", target.path))
 }

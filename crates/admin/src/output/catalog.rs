@@ -53,67 +53,58 @@ pub(crate) fn fractional_ms(ns: f64) -> f64 {
 pub(crate) const QUANTILES: [(&str, f64); 5] =
     [("p50", 0.5), ("p90", 0.9), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999)];
 
-/// One thing that is measured.
+/// One metric, or one key of a metric with keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Metric {
-    /// Apache's name for it, or ours where it has none.
+    /// Apache's name, or zkfast's own if Apache lacks the metric.
     pub name: String,
     /// Distinguishes metrics with the same name: a server, a top-level path component, an operation, a stage or a core.
     pub key: Option<String>,
-    /// The value of a metric.
     pub(crate) measure: Measure,
 }
 
 /// The value of a metric.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Measure {
-    /// A word.
-    Text(String),
-    /// A number that goes up and down.
+    /// A number that goes up and down, or a text.
     Gauge(Value),
     /// A number that only grows.
     Counter(u64),
-    /// Many values.
     Summary(Summary),
 }
 
-/// Many values, summed up.
+/// The statistics of many observations, such as latencies.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Summary {
-    /// How many.
-    pub count: u64,
-    /// All together.
-    pub sum: f64,
-    /// Their mean.
-    pub(crate) mean: f64,
-    /// The least.
-    pub(crate) min: f64,
-    /// The greatest.
-    pub max: f64,
-    /// By [`QUANTILES`], where they are known.
+pub(crate) struct Summary {
+    pub(crate) count: u64,
+    pub(crate) sum: f64,
+    mean: f64,
+    min: f64,
+    max: f64,
+    /// The values at [`QUANTILES`], if they are known.
     pub(crate) quantiles: Option<[f64; QUANTILES.len()]>,
     /// Upper bounds with cumulative counts. They are exported as a Prometheus histogram, from which percentiles can be computed
     /// over any time range and set of servers.
     pub(crate) buckets: Vec<(f64, u64)>,
-    /// Which of these `mntr` prints.
+    /// Selects the statistics that `mntr` prints.
     printed: Printed,
 }
 
 /// The lines of `mntr` for a summary.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Printed {
-    /// All but percentiles.
+    /// All statistics except percentiles.
     Plain,
-    /// All, as what Apache calls an advanced summary.
+    /// All statistics, as in Apache's advanced summary.
     Advanced,
     /// Only the lines that add precision to the same metric in milliseconds.
     Finer,
-    /// How many there were.
+    /// Only the count and the sum.
     Counts,
 }
 
 impl Summary {
-    /// Of the values of a histogram, in multiples of `unit`.
+    /// The summary of a histogram, with its values divided by `unit`.
     fn read(reading: &Reading, unit: f64, printed: Printed) -> Self {
         Self {
             count: reading.count(),
@@ -164,14 +155,13 @@ impl Summary {
 }
 
 impl Metric {
-    /// The lines of `mntr`, without their `zk_` (O81): a set's key stands in front of its name.
+    /// The lines of `mntr`, without their `zk_` (O81). A metric's key precedes its name.
     fn lines(&self) -> Vec<(String, Value)> {
         let name = match &self.key {
             Some(key) => format!("{key}_{}", self.name),
             None => self.name.clone(),
         };
         match &self.measure {
-            Measure::Text(text) => vec![(name, Value::Text(text.clone()))],
             Measure::Gauge(value) => vec![(name, value.clone())],
             Measure::Counter(count) => vec![(name, Value::Integer(*count as i64))],
             Measure::Summary(summary) => summary
@@ -201,7 +191,7 @@ pub fn lines(status: &StatusSnapshot) -> Vec<(String, Value)> {
     metrics.iter().flat_map(Metric::lines).collect()
 }
 
-/// Everything that is measured.
+/// All metrics that this server has in its current role.
 pub fn all(status: &StatusSnapshot) -> Vec<Metric> {
     let rows = METRICS.iter().flat_map(|row| {
         let samples = (row.read)(status).unwrap_or_default().into_iter();

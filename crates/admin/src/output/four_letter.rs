@@ -14,16 +14,10 @@ use zkfast_config::{Whitelist, calendar::java_date, limits, version};
 use zkfast_host::status::obstacles::Obstacle;
 use zkfast_wire::{SessionId, acl::address_text, ensemble::HostPort, keeper::Features};
 
-/// The text for a word that must not run, `None` if it may.
-fn refusal(word: Word, whitelist: &Whitelist) -> Option<String> {
-    let text = word.text();
-    (!whitelist.allows(text)).then(|| format!("{text} is not executed because it is not in the whitelist.\n"))
-}
-
-/// The whole answer, the refusal included. Only `wchs`, `wchc` and `wchp` use `watches`.
+/// The reply to the command `word`, or its refusal. Only `wchs`, `wchc` and `wchp` use `watches`.
 pub fn render(word: Word, status: &StatusSnapshot, watches: WatchRows<'_>, whitelist: &Whitelist) -> String {
-    if let Some(refusal) = refusal(word, whitelist) {
-        return refusal;
+    if !whitelist.allows(word.text()) {
+        return format!("{} is not executed because it is not in the whitelist.\n", word.text());
     }
     let mut out = match word {
         Word::Ruok => "imok".to_owned(),
@@ -219,12 +213,12 @@ fn one_line(text: &str) -> impl Display {
 }
 
 fn wchc(mut rows: WatchRows<'_>) -> String {
-    let bytes = rows.text_bytes(2);
+    let bytes = rows.text_bytes("\t\n".len());
     watch_groups(rows.by_session(), bytes, |row| row.1, |row| one_line(row.0))
 }
 
 fn wchp(mut rows: WatchRows<'_>) -> String {
-    let bytes = rows.text_bytes(21);
+    let bytes = rows.text_bytes("\t0x0123456789abcdef\n\n".len());
     watch_groups(rows.by_path(), bytes, |row| one_line(row.0), |row| row.1)
 }
 
@@ -278,8 +272,8 @@ fn dump(status: &StatusSnapshot) -> String {
             let _ = writeln!(out, "\t{}", one_line(path));
         }
     }
-    // Apache lists its connections by the time at which it would close an idle one. Ours are closed when their
-    // session ends, so there are no such times and the list says so with its counts.
+    // Apache groups its connections by the time at which it would close an idle one. zkfast closes a
+    // connection when its session ends, so it reports 0 groups.
     out.push_str("Connections dump:\n");
     let _ = writeln!(out, "Connections Sets (0)/({}):", status.connections.len());
     for connection in &status.connections {
@@ -289,6 +283,7 @@ fn dump(status: &StatusSnapshot) -> String {
     out
 }
 
+/// ClickHouse Keeper's feature flags.
 fn ftfl(status: &StatusSnapshot) -> String {
     let line = |(number, name)| {
         format!("{name}\t{}\n", u8::from(status.keeper_features.has(Features::of(&[number]))))
@@ -296,11 +291,13 @@ fn ftfl(status: &StatusSnapshot) -> String {
     Features::NAMES.iter().enumerate().map(line).collect()
 }
 
+/// ClickHouse Keeper's API version.
 fn apiv(status: &StatusSnapshot) -> String {
     if status.keeper_features == Features::NONE { "0" } else { API_VERSION }.to_owned()
 }
 
-/// A zxid stands for Raft's index, and its epoch for the term. Proposals that are not yet applied are not shown.
+/// ClickHouse Keeper's log information. A zxid stands for Raft's index, and its epoch for the term. Proposals
+/// that are not yet applied are not shown.
 fn lgif(status: &StatusSnapshot) -> String {
     let (index, term) = (status.last_zxid.0, status.last_zxid.epoch().0);
     format!("last_log_idx\t{index}\nlast_log_term\t{term}\nlast_committed_log_idx\t{index}\n")

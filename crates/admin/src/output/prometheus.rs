@@ -9,37 +9,37 @@ use std::{borrow::Cow, collections::BTreeMap, fmt::Write};
 /// The HTTP content type.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The page. Words, such as the role, become the labels of `server_info`.
+/// Renders the page. Text metrics, such as the role, become the labels of `server_info`.
 pub fn page(metrics: &[Metric], is_conventional: bool) -> String {
     let mut out = String::with_capacity(16_384);
-    let mut words = Vec::new();
+    let mut info_labels = Vec::new();
     // Samples with the same name must be adjacent.
     let mut by_name: BTreeMap<&str, Vec<&Metric>> = BTreeMap::new();
     for metric in metrics {
         match &metric.measure {
-            Measure::Text(text) => words.push((metric.name.as_str(), text.as_str())),
-            // Here durations have decimals.
+            Measure::Gauge(Value::Text(text)) => info_labels.push((metric.name.as_str(), text.as_str())),
+            // Skip the copies in microseconds: on this page, milliseconds have decimals.
             Measure::Summary(summary) if summary.is_finer() => {}
             _ => by_name.entry(&metric.name).or_default().push(metric),
         }
     }
     head(&mut out, "server_info", "version, role and state of this server", "gauge");
-    sample(&mut out, "server_info", &words, 1.0);
+    sample(&mut out, "server_info", &info_labels, 1.0);
     for (name, metrics) in by_name {
         let kind = match &metrics[0].measure {
-            Measure::Text(_) | Measure::Gauge(_) => "gauge",
+            Measure::Gauge(_) => "gauge",
             Measure::Counter(_) => "counter",
             Measure::Summary(summary) if summary.buckets.is_empty() => "summary",
             Measure::Summary(_) => "histogram",
         };
         let meaning = meaning(name).unwrap_or(name);
-        let (name, meaning, per_unit) = match is_conventional {
+        let (name, meaning, divisor) = match is_conventional {
             true => conventional(name, meaning, kind),
             false => (name.into(), meaning.into(), 1.0),
         };
         head(&mut out, &name, &meaning, kind);
         for metric in metrics {
-            put(&mut out, &name, per_unit, metric);
+            put_metric(&mut out, &name, divisor, metric);
         }
     }
     out
@@ -50,14 +50,14 @@ fn conventional<'a>(name: &str, meaning: &str, kind: &str) -> (Cow<'a, str>, Cow
     let name = name.replace("op_count_total", "ops").replace("op_count_", "op_");
     let stem = ["_count", "_ms", "_us"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(&name);
     let units = [("milliseconds", 1e3), ("microseconds", 1e6)];
-    let (unit, meaning, per_unit) = match units.into_iter().find(|(word, _)| meaning.ends_with(word)) {
+    let (unit, meaning, divisor) = match units.into_iter().find(|(word, _)| meaning.ends_with(word)) {
         Some((word, per_second)) => ("_seconds", meaning.replace(word, "seconds"), per_second),
         None => ("", meaning.to_owned(), 1.0),
     };
-    // The flushes' time is a summary too.
+    // The flush time exists as a histogram and as a summary, which need different names.
     let form = if kind == "histogram" { "_distribution" } else { "" };
     let end = if kind == "counter" { "_total" } else { "" };
-    (format!("zookeeper_{stem}{form}{unit}{end}").into(), meaning.into(), per_unit)
+    (format!("zookeeper_{stem}{form}{unit}{end}").into(), meaning.into(), divisor)
 }
 
 // Writing to a String cannot fail; `let _ =` says so.
@@ -66,29 +66,29 @@ fn head(out: &mut String, name: &str, meaning: &str, kind: &str) {
     let _ = write!(out, "# HELP {name} {meaning}\n# TYPE {name} {kind}\n");
 }
 
-fn put(out: &mut String, name: &str, per_unit: f64, metric: &Metric) {
+fn put_metric(out: &mut String, name: &str, divisor: f64, metric: &Metric) {
     let labels: Vec<(&str, &str)> = metric.key.iter().map(|key| ("key", key.as_str())).collect();
     match &metric.measure {
-        Measure::Text(_) | Measure::Gauge(Value::Text(_)) => {}
-        Measure::Gauge(Value::Integer(number)) => sample(out, name, &labels, *number as f64 / per_unit),
-        Measure::Gauge(Value::Double(number)) => sample(out, name, &labels, number / per_unit),
-        Measure::Counter(count) => sample(out, name, &labels, *count as f64 / per_unit),
+        Measure::Gauge(Value::Text(_)) => {}
+        Measure::Gauge(Value::Integer(number)) => sample(out, name, &labels, *number as f64 / divisor),
+        Measure::Gauge(Value::Double(number)) => sample(out, name, &labels, number / divisor),
+        Measure::Counter(count) => sample(out, name, &labels, *count as f64 / divisor),
         Measure::Summary(summary) => {
             let mut part = |name: &str, label: &str, text: &str, value| {
                 sample(out, name, &[&labels[..], &[(label, text)]].concat(), value);
             };
             if summary.buckets.is_empty() {
                 for ((_, below), value) in QUANTILES.iter().zip(summary.quantiles.iter().flatten()) {
-                    part(name, "quantile", &below.to_string(), value / per_unit);
+                    part(name, "quantile", &below.to_string(), value / divisor);
                 }
             } else {
                 let name = format!("{name}_bucket");
                 for (bound, count) in &summary.buckets {
-                    part(&name, "le", &(bound / per_unit).to_string(), *count as f64);
+                    part(&name, "le", &(bound / divisor).to_string(), *count as f64);
                 }
                 part(&name, "le", "+Inf", summary.count as f64);
             }
-            sample(out, &format!("{name}_sum"), &labels, summary.sum / per_unit);
+            sample(out, &format!("{name}_sum"), &labels, summary.sum / divisor);
             sample(out, &format!("{name}_count"), &labels, summary.count as f64);
         }
     }
@@ -122,7 +122,7 @@ mod tests {
     };
     use crate::output::catalog;
 
-    fn whole() -> StatusSnapshot {
+    fn full_status() -> StatusSnapshot {
         let learners =
             [1, 3].map(|id| LearnerStatus { server: zkfast_wire::ServerId(id), ..LearnerStatus::default() });
         let quorum = QuorumStatus {
@@ -156,9 +156,9 @@ mod tests {
     /// O105. Danger: a metric has no description, or a description remains for a removed metric.
     #[test]
     fn each_metric_has_a_description() {
-        for metric in catalog::all(&whole()) {
+        for metric in catalog::all(&full_status()) {
             let is_exported = match &metric.measure {
-                Measure::Text(_) => false,
+                Measure::Gauge(Value::Text(_)) => false,
                 Measure::Summary(summary) => !summary.is_finer(),
                 _ => true,
             };
@@ -169,7 +169,7 @@ mod tests {
     /// O105. Danger: samples of one name stand apart, or a user's text ends a label: Prometheus refuses the whole page.
     #[test]
     fn a_page_is_well_formed() {
-        let page = page(&catalog::all(&whole()), false);
+        let page = page(&catalog::all(&full_status()), false);
         assert!(page.contains("\nquota_bytes_usage_per_namespace{key=\"a\"} 70\n"), "{page}");
         assert!(page.contains("{key=\"b\\\"\\\\\\n\"} 70\n"), "{page}");
         assert!(page.contains("\nlearner_handler_qp_time_ms{key=\"3\",quantile=\"0.99\"} 0\n"), "{page}");

@@ -1,17 +1,20 @@
-//! The one rule for all that the console shows of znodes: a visitor sees what a client with the same
-//! identities could read.
+//! Access control for the console's view of znodes. A visitor is an HTTP caller that reads the tree. It sees
+//! exactly what a client with the same identities could read.
 //!
 //! Data and stat need a permission on the znode, and a name needs READ on the parent. Past states also need
 //! READ under the ACLs of their time (`HistoryVisitor`). Every handler asks a [`Visitor`]. Only backups and
 //! Apache's lists of watches and ephemerals ignore the ACLs of single znodes; `guard` decides who gets those.
 
-use crate::guard::{Denial, HttpCall};
+use crate::{
+    content::HttpError,
+    guard::{Denial, HttpCall},
+};
 use hyper::StatusCode;
 use zkfast_storage::snapshot::CANCELLED;
 use zkfast_tree::{NodeRef, Reader, acl};
 use zkfast_wire::{Acl, Id, Perms};
 
-/// A reader of the tree, and whose rights it has.
+/// A reader of the tree, with the caller's permissions.
 pub(crate) struct Visitor {
     pub(crate) reader: Reader,
     pub(super) rights: VisitorRights,
@@ -30,16 +33,17 @@ impl VisitorRights {
 }
 
 /// The tree as the caller may see it.
-pub(crate) async fn visitor(call: HttpCall<'_>) -> Result<Visitor, (StatusCode, String)> {
-    let identities = call.client_identities().map_err(|(status, words)| (status, words.to_owned()))?;
+pub(crate) async fn visitor(call: HttpCall<'_>) -> Result<Visitor, HttpError> {
+    let identities = call.client_identities()?;
     let mut reader = call.service.reader().await.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error))?;
-    // It may have to wait for a thread.
+    // The request may wait for a blocking thread, and the pipeline does not wait for an idle reader.
     reader.idle();
     Ok(Visitor { reader, rights: VisitorRights { identities, skip_acl: call.service.setup.skip_acl } })
 }
 
 impl Visitor {
-    /// Called before the first read, and often after it: the pipeline waits for a reader that seems stalled.
+    /// Activates the reader and reports its progress. Call it before the first read and often after it,
+    /// because the pipeline waits for a reader that seems stalled.
     pub(crate) fn proceed(&mut self) -> Result<(), Denial> {
         if self.reader.is_cancelled() || !self.reader.activate() {
             return Err((StatusCode::SERVICE_UNAVAILABLE, CANCELLED));
@@ -48,7 +52,7 @@ impl Visitor {
         Ok(())
     }
 
-    pub(super) fn existing(&self, path: &str) -> Result<NodeRef<'_>, Denial> {
+    pub(crate) fn existing(&self, path: &str) -> Result<NodeRef<'_>, Denial> {
         self.reader.node(path).ok_or((StatusCode::NOT_FOUND, "There is no such node."))
     }
 

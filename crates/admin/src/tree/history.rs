@@ -5,11 +5,11 @@ use super::access::{VisitorRights, visitor};
 use crate::{
     Service, TIMEOUT,
     backup::Job,
-    content::{Answer, json, json_bytes, json_content, whole_with},
+    content::{Answer, HandlerResult, HttpError, json_bytes, json_content, json_error, whole_with},
     guard::HttpCall,
     metrics::four_letter::Word,
     query::parse_zxid,
-    reply::{refusal, success},
+    reply::success,
     runtime::{
         audit::{AuditResult, Audited},
         memory,
@@ -23,34 +23,30 @@ use zkfast_host::history::{HistoryVisitor, ZnodeSearch};
 use zkfast_wire::{Acl, Perms, Stat, Zxid};
 
 /// `/console/history?path=/a&through=0x1f`. Without `through`, the page begins at the newest change.
-pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    let job = match Job::admit(call, Audited::Snapshot, None).await {
-        Ok(job) => job,
-        Err(answer) => return *answer,
-    };
+pub(crate) async fn answer(call: HttpCall<'_>) -> HandlerResult {
+    let job = Job::admit(call, Audited::Snapshot, None).await?;
     if !call.service.keys.may_snapshot {
         let words = "History is off, like backups, because admin.snapshot.enabled is false.";
-        return job.refuse(StatusCode::NOT_IMPLEMENTED, words.to_owned());
+        return Err(job.refuse(StatusCode::NOT_IMPLEMENTED, words));
     }
-    search(call, &job).await.unwrap_or_else(|(status, words)| json(status, &refusal("history", words)))
+    search(call, &job).await.map_err(|error| json_error("history", error).into())
 }
 
-async fn search(call: HttpCall<'_>, job: &Job) -> Result<Answer, (StatusCode, String)> {
+async fn search(call: HttpCall<'_>, job: &Job) -> Result<Answer, HttpError> {
     let HttpCall { service, query, .. } = call;
     let path = query.get("path").filter(|path| path.starts_with('/'));
     let through = query.get("through").map_or(Some(Zxid(i64::MAX)), parse_zxid);
     let (Some(path), Some(through)) = (path, through) else {
         let words = "path must begin with /, and through must be a zxid such as 0x1f.";
-        return Err((StatusCode::BAD_REQUEST, words.to_owned()));
+        return Err((StatusCode::BAD_REQUEST, words).into());
     };
-    let turn = tokio::time::timeout(TIMEOUT, Arc::clone(&service.history_turn).acquire_owned()).await;
-    let turn = turn.map_err(|_| {
-        (StatusCode::TOO_MANY_REQUESTS, "Another search is under way. Try again in a moment.".to_owned())
-    })?;
+    let permit = tokio::time::timeout(TIMEOUT, Arc::clone(&service.history_permit).acquire_owned()).await;
+    let busy = (StatusCode::TOO_MANY_REQUESTS, "Another search is under way. Try again in a moment.");
+    let permit = permit.map_err(|_| busy)?;
     let committed = match service.handle(ReadHandleKind::CommittedLog).await {
         Ok(ReadHandle::CommittedLog { through, .. }) => through,
         Ok(_) => unreachable!("the log was requested"),
-        Err(error) => return Err((StatusCode::SERVICE_UNAVAILABLE, error)),
+        Err(error) => return Err(HttpError(StatusCode::SERVICE_UNAVAILABLE, error)),
     };
     // The tree is read after `committed`, so the search finds no value that a newer ACL protects.
     let (rights, may_read_today, today) = read_today(call, path).await?;
@@ -62,26 +58,27 @@ async fn search(call: HttpCall<'_>, job: &Job) -> Result<Answer, (StatusCode, St
         server: client_address(service),
     };
     job.audit(AuditResult::Success);
-    // The thread holds the turn, so a caller that disconnects cannot start a second search.
+    // The thread holds the permit, so a caller that disconnects cannot start a second search.
     let searched = tokio::task::spawn_blocking(move || {
         let may_read = |acl: &[Acl<'_>]| rights.allow(acl, Perms::READ);
         let page = search.run(&HistoryVisitor { may_read: &may_read, may_read_today, today });
         let answer =
-            page.map(|page| json_content(whole_with(json_bytes(&success("history").prepend(page)), turn)));
+            page.map(|page| json_content(whole_with(json_bytes(&success("history").prepend(page)), permit)));
         memory::give_back();
         answer
     });
     let answer = searched.await.unwrap_or_else(|error| Err(error.into()));
-    answer.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("The logs cannot be read: {error}.")))
+    let unreadable = |error| format!("The logs cannot be read: {error}.");
+    answer.map_err(|error| HttpError(StatusCode::INTERNAL_SERVER_ERROR, unreadable(error)))
 }
 
 /// The visitor's rights, whether they allow reading `path` today, and its stat.
 async fn read_today(
     call: HttpCall<'_>,
     path: &str,
-) -> Result<(VisitorRights, bool, Option<Stat>), (StatusCode, String)> {
+) -> Result<(VisitorRights, bool, Option<Stat>), HttpError> {
     let mut visitor = visitor(call).await?;
-    visitor.proceed().map_err(|(status, words)| (status, words.to_owned()))?;
+    visitor.proceed()?;
     let (may_read, stat) = (visitor.may_read_at(path), visitor.reader.node(path).map(|node| node.stat()));
     Ok((visitor.rights, may_read, stat))
 }

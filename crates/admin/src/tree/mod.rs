@@ -1,7 +1,8 @@
 //! The tree for the console: a node, a page of its children with their sizes, a search below it. Read-only.
 //!
-//! The caller is treated like any client: it is identified by its address and `Authorization`, and ACLs apply. The tree is read on
-//! a thread of its own, at one moment, so that 100,000 children cost no client a turn.
+//! The caller is treated like any client: it is identified by its address and `Authorization`, and ACLs
+//! apply. The tree is read on a thread of its own, at one moment, so that listing 100,000 children delays no
+//! client.
 
 mod access;
 pub(crate) mod history;
@@ -12,7 +13,7 @@ mod walk;
 
 use super::{
     Service, TIMEOUT,
-    content::{Answer, json, json_bytes, json_content, whole_with},
+    content::{Answer, HttpError, json, json_bytes, json_content, whole_with},
     guard::{Denial, HttpCall},
     reply::{refusal, success},
 };
@@ -20,7 +21,7 @@ pub(crate) use access::{Visitor, visitor};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::StatusCode;
 pub(crate) use pages::ChildPages;
-use pages::{PageKey, has_part};
+use pages::{PageKey, name_contains};
 use replies::{
     ChildListing, ChildRow, EditorSettings, ReadableChild, ReadableFields, SizeFields, ZnodeMetadata,
     ZnodeReply,
@@ -38,21 +39,21 @@ use zkfast_wire::Perms;
 
 /// Every connection may hold a value of this size.
 const SMALL_VALUE_BYTES: usize = 64 << 10;
-/// Larger values that are sent or received at once.
+/// The most larger values that are sent or received at once.
 pub(crate) const LARGE_VALUES_MAX: usize = 4;
-/// Nodes that a search finds at most.
+/// The most znodes that a search returns.
 const FOUND_MAX: usize = 200;
-/// How long a search looks: what it holds back in memory meanwhile is bounded by that.
+/// The time limit of a search. It also limits the old znode versions that the search's view keeps in memory.
 const SEARCH_MAX: Duration = Duration::from_secs(2);
 
-/// The selection to show.
-struct Look {
+/// The parameters of a request for `/console/tree`.
+struct TreeQuery {
     page: PageKey,
-    /// Whether the name is looked for in all that lies below.
+    /// Whether to search the whole subtree instead of only the children.
     is_deep: bool,
     is_poll: bool,
     /// The `data_tag` of the value that the caller already has.
-    known: String,
+    known_tag: String,
 }
 
 /// Waits until a value of this size may be held in memory.
@@ -70,11 +71,7 @@ pub(crate) async fn room_for_value(
 
 /// `/console/tree?path=/a&after=NAME&find=TEXT&sort=name|bytes|znodes&deep=true&poll=true&known=TAG`.
 pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    let shown = match visitor(call).await {
-        Ok(visitor) => show(call, visitor).await.map_err(|(status, words)| (status, words.to_owned())),
-        Err(denial) => Err(denial),
-    };
-    shown.unwrap_or_else(|(status, words)| {
+    show(call).await.unwrap_or_else(|HttpError(status, words)| {
         // The page offers to create a deleted znode again.
         let settings = (status == StatusCode::NOT_FOUND).then(|| editor_settings(call.service));
         json(status, &refusal("tree", words).append(settings))
@@ -85,25 +82,26 @@ fn editor_settings(service: &Service) -> EditorSettings {
     EditorSettings { is_writable: service.keys.is_writable, bytes_max: service.request_bytes_max() }
 }
 
-async fn show(call: HttpCall<'_>, mut visitor: Visitor) -> Result<Answer, Denial> {
+async fn show(call: HttpCall<'_>) -> Result<Answer, HttpError> {
+    let mut visitor = visitor(call).await?;
     let text = |name| call.query.get(name).unwrap_or_default().to_owned();
     let path = Some(text("path")).filter(|path| !path.is_empty()).unwrap_or_else(|| "/".to_owned());
     let order = match call.query.get("sort") {
         None | Some("name") => None,
         Some("bytes") => Some(SizeOrder::Bytes),
         Some("znodes") => Some(SizeOrder::Znodes),
-        Some(_) => return Err((StatusCode::BAD_REQUEST, "sort must be name, bytes or znodes.")),
+        Some(_) => return Err((StatusCode::BAD_REQUEST, "sort must be name, bytes or znodes.").into()),
     };
-    let look = Look {
+    let request = TreeQuery {
         page: PageKey { path, after: text("after"), wanted: text("find").to_lowercase(), order },
         is_deep: text("deep") == "true",
         is_poll: text("poll") == "true",
-        known: text("known"),
+        known_tag: text("known"),
     };
     let service = Arc::clone(call.service);
-    let room = room_for_value(&service, visitor.bytes_to_send(&look)?).await?;
+    let room = room_for_value(&service, visitor.bytes_to_send(&request)?).await?;
     let shown = tokio::task::spawn_blocking(move || {
-        let znode = visitor.look(&look, &service.child_pages)?;
+        let znode = visitor.describe(&request, &service.child_pages)?;
         drop(visitor);
         let reply = success("tree").prepend(znode).append(editor_settings(&service));
         Ok(json_content(whole_with(json_bytes(&reply), room)))
@@ -112,22 +110,23 @@ async fn show(call: HttpCall<'_>, mut visitor: Visitor) -> Result<Answer, Denial
 }
 
 impl Visitor {
-    fn bytes_to_send(&mut self, look: &Look) -> Result<usize, Denial> {
+    fn bytes_to_send(&mut self, request: &TreeQuery) -> Result<usize, Denial> {
         self.proceed()?;
-        let node = self.reader.node(&look.page.path).filter(|node| self.may(*node, Perms::READ));
-        let bytes = node.filter(|node| data_tag(*node) != look.known).map_or(0, |node| node.data_bytes());
+        let node = self.reader.node(&request.page.path).filter(|node| self.may(*node, Perms::READ));
+        let bytes =
+            node.filter(|node| data_tag(*node) != request.known_tag).map_or(0, |node| node.data_bytes());
         self.reader.idle();
         Ok(bytes)
     }
 
-    fn look(&mut self, look: &Look, pages: &ChildPages) -> Result<ZnodeReply, Denial> {
+    fn describe(&mut self, request: &TreeQuery, pages: &ChildPages) -> Result<ZnodeReply, Denial> {
         self.proceed()?;
-        let PageKey { path, wanted, .. } = &look.page;
-        let searches = look.is_deep && !wanted.is_empty();
+        let PageKey { path, wanted, .. } = &request.page;
+        let searches = request.is_deep && !wanted.is_empty();
         let searched = searches.then(|| self.search(path, wanted, Instant::now() + SEARCH_MAX));
         self.proceed()?;
         let may_read = self.may(self.existing(path)?, Perms::READ);
-        let page = may_read.then(|| pages.get(self, &look.page, look.is_poll)).transpose()?;
+        let page = may_read.then(|| pages.get(self, &request.page, request.is_poll)).transpose()?;
         let node = self.existing(path)?;
         let readable = page.map(|page| {
             let rows = page.children.iter().filter_map(|(name, size)| {
@@ -148,7 +147,8 @@ impl Visitor {
                 ephemerals: page.total.ephemerals,
                 counted_at: page.counted_at.to_string(),
                 data_tag: data_tag(node),
-                data: (data_tag(node) != look.known).then(|| node.data().map(|data| STANDARD.encode(data))),
+                data: (data_tag(node) != request.known_tag)
+                    .then(|| node.data().map(|data| STANDARD.encode(data))),
             }
         });
         let is_admin = self.may(node, Perms::ADMIN);
@@ -156,7 +156,7 @@ impl Visitor {
         Ok(ZnodeReply { path: node.path().to_owned(), may_read, readable, metadata })
     }
 
-    /// Paths below `top` whose last name has `wanted` in it, and whether there may be more.
+    /// The paths below `top` whose last component contains `wanted`, and whether there may be more.
     fn search(&mut self, top: &str, wanted: &str, until: Instant) -> (Vec<String>, bool) {
         let mut found = Vec::new();
         self.reader.hold_view(Some(self.reader.view()));
@@ -174,7 +174,7 @@ impl Visitor {
                 continue;
             };
             *last = Some(child.path().to_owned());
-            if has_part(child.name(), wanted) {
+            if name_contains(child.name(), wanted) {
                 found.push(child.path().to_owned());
             }
             if child.num_children() > 0 && self.may(child, Perms::READ) {
@@ -197,7 +197,8 @@ mod tests {
     use super::*;
     use zkfast_tree::{Tree, TreeConfig};
 
-    /// Danger: in a tree of some shape a search never looks at the clock, and all that is written meanwhile stays in memory.
+    /// Danger: a search never checks its time limit, and keeps all versions that are written meanwhile in
+    /// memory.
     #[test]
     fn searches_and_counts_end_at_their_limits() {
         let mut tree = Tree::new(TreeConfig::default());

@@ -19,13 +19,14 @@ use zkfast_client::path;
 use zkfast_tree::NodeRef;
 use zkfast_wire::{Id, Zxid};
 
-/// Children of one page, at most.
+/// The most children on one page.
 const CHILDREN_MAX: usize = 500;
-/// Descendants that are counted for a node, and again for all children of a page: some tens of milliseconds.
+/// The most descendants that are counted for a znode, and again for the children of a page. Counting so many
+/// takes tens of milliseconds.
 const DESCENDANTS_MAX: usize = 2_000_000;
 /// An order by size needs all descendants, so it has a limit in time instead. The page waits for 30 s.
 const RANKING_MAX: Duration = Duration::from_secs(10);
-/// The pages that are kept, and the size of their names.
+/// The limits of the cache: the number of pages, and the total size of their names.
 const PAGES_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 2 << 20;
 /// Children that keep changing are listed again after this time, however many consoles poll.
@@ -56,13 +57,14 @@ pub(super) struct ChildPage {
     pub(super) matching: usize,
     pub(super) is_cut: bool,
     pub(super) total: SubtreeSize,
-    /// The view of the sizes.
+    /// The zxid at which the sizes were counted.
     pub(super) counted_at: Zxid,
     /// The identities for which the sizes hold; `None` if they hold for everybody.
     audience: Option<Vec<Id<'static>>>,
     /// The parent's czxid and pzxid when it was listed.
     version: (Zxid, Zxid),
     listed: Instant,
+    /// The time from which a poll counts the sizes again.
     count_due: Instant,
 }
 
@@ -127,7 +129,7 @@ impl ChildPage {
 
     fn list(node: NodeRef<'_>, key: &PageKey, now: Instant) -> Self {
         let (mut page, mut matching, mut is_cut) = (BinaryHeap::new(), 0, false);
-        for name in node.children().filter(|name| has_part(name, &key.wanted)) {
+        for name in node.children().filter(|name| name_contains(name, &key.wanted)) {
             matching += 1;
             if name > key.after.as_str() && (!is_cut || page.peek().is_some_and(|last| name < *last)) {
                 page.push(name);
@@ -141,7 +143,7 @@ impl ChildPage {
         Self { children, matching, is_cut, ..Self::empty(node, now) }
     }
 
-    /// Both pages are sorted by name.
+    /// Copies the sizes from an older page. Both pages are sorted by name.
     fn with_counts_of(mut self, old: &Self) -> Self {
         for (name, size) in &mut self.children {
             let found = old.children.binary_search_by(|(other, _)| other.cmp(name));
@@ -154,7 +156,7 @@ impl ChildPage {
     fn count(&mut self, visitor: &mut Visitor, key: &PageKey) -> Result<(), Denial> {
         let started = Instant::now();
         if let Some(order) = key.order {
-            let mut ranking = Ranking::new(order, CHILDREN_MAX, |name| has_part(name, &key.wanted));
+            let mut ranking = Ranking::new(order, CHILDREN_MAX, |name| name_contains(name, &key.wanted));
             ranking.count(visitor, &key.path, started + RANKING_MAX)?;
             (self.total, self.matching) = (ranking.total, ranking.matching);
             self.children = ranking.into_children().map(|(name, size)| (name, Some(size))).collect();
@@ -193,7 +195,7 @@ impl ChildPage {
 }
 
 /// Whether `name` contains `wanted`, as it is stored or without its percent-encoding.
-pub(super) fn has_part(name: &str, wanted: &str) -> bool {
+pub(super) fn name_contains(name: &str, wanted: &str) -> bool {
     wanted.is_empty()
         || name.to_lowercase().contains(wanted)
         || name.contains('%') && percent_decode_str(name).decode_utf8_lossy().to_lowercase().contains(wanted)

@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::BinaryHeap, ops::ControlFlow, time::Instant
 use zkfast_client::path;
 use zkfast_tree::{NodeRef, owned::Owner};
 
-/// A ranking reads the clock after so many znodes.
+/// A ranking checks its deadline each time that it has counted so many znodes.
 const CLOCK_EVERY_ZNODES: usize = 1024;
 
 /// The size of a znode and all znodes below it.
@@ -48,19 +48,21 @@ pub(super) enum SizeOrder {
 struct Tally {
     size: SubtreeSize,
     /// The path of the last unreadable subtree, or empty.
-    hidden: String,
+    unreadable_subtree: String,
 }
 
 impl Tally {
     fn add(&mut self, node: NodeRef<'_>, access: ReadAccess) {
         self.size.znodes += 1;
-        if !self.hidden.is_empty() && path::relative(&self.hidden, node.path()).is_some() {
+        if !self.unreadable_subtree.is_empty()
+            && path::relative(&self.unreadable_subtree, node.path()).is_some()
+        {
             return;
         }
         self.size.is_personal |= access != ReadAccess::Everybody;
         if access == ReadAccess::Denied {
             self.size.has_unreadable = true;
-            node.path().clone_into(&mut self.hidden);
+            node.path().clone_into(&mut self.unreadable_subtree);
         } else {
             self.size.bytes += node.data_bytes() as u64;
             self.size.ephemerals += usize::from(matches!(node.owner(), Owner::Session(_)));
@@ -103,7 +105,8 @@ impl<F: Fn(&str) -> bool> Ranking<F> {
         Self { order, children_max, is_wanted, largest, matching: 0, total }
     }
 
-    /// Ranks the children of `top`, which the visitor may read. At `until`, it stops and cuts the total.
+    /// Ranks the children of `top`, which the visitor may read. At `until`, it stops and marks the total as
+    /// cut.
     pub(super) fn count(&mut self, visitor: &mut Visitor, top: &str, until: Instant) -> Result<(), Denial> {
         let name_offset = path::child(top, "").len();
         // The first tally has only `top`, and no name.
@@ -113,6 +116,7 @@ impl<F: Fn(&str) -> bool> Ranking<F> {
             if counted % CLOCK_EVERY_ZNODES == 1 && Instant::now() >= until {
                 return ControlFlow::Break(());
             }
+            // A child of `top` ends the tally of the previous child.
             if counted > 0 && node.path().len() == name_offset + node.name().len() {
                 self.add_child(&name, std::mem::take(&mut tally.size), is_readable);
                 node.name().clone_into(&mut name);

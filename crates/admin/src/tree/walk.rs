@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use zkfast_tree::{NodeRef, acl};
 use zkfast_wire::Perms;
 
-/// The walk reports to the pipeline after so many znodes, so that the pipeline never waits for it.
+/// The walk reports its progress after so many znodes, so that the pipeline never waits for it.
 const CHUNK_ZNODES: usize = 256;
 
 /// Who may read a znode.

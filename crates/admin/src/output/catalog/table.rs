@@ -47,6 +47,8 @@ macro_rules! metrics {
     };
 }
 
+// A row reads the status snapshot, its totals, and the `Option`s `quorum` and `leader`. A `?` omits the
+// metric. The number passed to `summary` divides its values: 1e6 turns nanoseconds into milliseconds.
 metrics! {
     |status, totals, quorum, leader|
     /// version of this server
@@ -350,7 +352,7 @@ metrics! {
 }
 
 fn text(text: &str) -> Samples {
-    vec![(None, Measure::Text(text.to_owned()))]
+    vec![(None, Measure::Gauge(Value::Text(text.to_owned())))]
 }
 
 fn gauge(number: impl TryInto<i64>) -> Samples {
@@ -406,11 +408,8 @@ fn stage(totals: &Totals, name: &str) -> Samples {
 
 /// One sample for each item for which `keyed` returns a key and a value.
 fn each<I: IntoIterator, K: ToString>(items: I, keyed: impl Fn(I::Item) -> Option<(K, Samples)>) -> Samples {
-    items
-        .into_iter()
-        .filter_map(keyed)
-        .map(|(key, mut one)| (Some(key.to_string()), one.remove(0).1))
-        .collect()
+    let keyed = items.into_iter().filter_map(keyed);
+    keyed.map(|(key, mut samples)| (Some(key.to_string()), samples.remove(0).1)).collect()
 }
 
 fn by_core<C>(cores: &[C], sample: impl Fn(&C) -> Samples) -> Samples {
