@@ -2,9 +2,10 @@
 
 use crate::{
     connection::{access::AccessArgs, hosts::Hosts},
+    measure::clock::nanos,
     output::compare::{Budget, budget},
     run::Settings,
-    units::{ByteRange, byte_range, count, duration, duration_nanos, rate, seed},
+    units::{ByteRange, byte_range, count, duration, rate, seed},
     workload::{
         keys::{DEPTH_LIMIT, KeySpace, Popularity, popularity},
         mix::{Mix, Pace, Plan, Stream, mix},
@@ -27,15 +28,20 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
                   the end, 2 if it could not be done."
 )]
 pub struct Invocation {
+    /// `None` for a plain run.
     #[command(subcommand)]
-    pub(crate) verb: Option<Verb>,
+    pub command: Option<Command>,
     /// A plain run.
     #[command(flatten)]
     pub run: RunArgs,
 }
 
+/// The name of [`Invocation`] in some tests.
+pub type CommandLine = Invocation;
+
+/// The subcommands.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
+pub enum Command {
     /// Find the highest rate at which a latency objective holds
     #[command(mut_args = hide_options_of_one_run)]
     FindMax(Box<SearchArgs>),
@@ -53,8 +59,9 @@ fn hide_options_of_one_run(option: clap::Arg) -> clap::Arg {
     option.hide(is_refused)
 }
 
+/// `loadgen find-max`.
 #[derive(Debug, Args)]
-pub(crate) struct SearchArgs {
+pub struct SearchArgs {
     #[command(flatten)]
     pub(crate) search: FindMaxArgs,
     /// Replay this data directory or backup at each rate
@@ -77,8 +84,9 @@ pub(crate) struct SourceArgs {
     pub(crate) busiest: Option<Duration>,
 }
 
+/// `loadgen replay`.
 #[derive(Debug, Args)]
-pub(crate) struct ReplayArgs {
+pub struct ReplayArgs {
     /// A dataDir of Apache ZooKeeper or zkfast, or a zkfast backup; it is only read
     #[arg(value_name = "SOURCE")]
     pub(crate) replay: PathBuf,
@@ -149,37 +157,13 @@ impl ReplayArgs {
             fail_if: self.fail_if.clone(),
             quiet: self.quiet,
             access: self.access.clone(),
-            ..CommandLine::parse_from(["loadgen"]).run
+            ..Invocation::parse_from(["loadgen"]).run
         }
     }
 }
 
-/// An [`Invocation`] without a replay, for callers that need its parts.
-#[derive(Debug, Parser)]
-#[command(name = "loadgen", version, args_conflicts_with_subcommands = true)]
-pub struct CommandLine {
-    /// What else than a plain run.
-    #[command(subcommand)]
-    pub command: Option<Command>,
-    /// A plain run.
-    #[command(flatten)]
-    pub run: RunArgs,
-}
-
-/// What else loadgen does.
-#[derive(Debug, Subcommand)]
-pub enum Command {
-    /// Find the highest rate at which a latency objective holds
-    FindMax(Box<FindMaxArgs>),
-    /// Run a scenario by its name; without a name, list them
-    Scenario(Box<ScenarioArgs>),
-    /// Compare two runs, or two sets of runs, that were written with --json
-    Compare(CompareArgs),
-}
-
-/// `loadgen find-max`.
 #[derive(Debug, Args)]
-pub struct FindMaxArgs {
+pub(crate) struct FindMaxArgs {
     /// The median response time must not be above this
     #[arg(long, value_name = "TIME", value_parser = duration, group = "objective", help_heading = "Objective")]
     pub p50: Option<Duration>,
@@ -354,17 +338,14 @@ pub struct RunArgs {
     pub access: AccessArgs,
 }
 
-/// Connections that may be asked for; each needs a descriptor.
+/// The most connections of a run. Each needs a file descriptor.
 pub(crate) const CONNECTIONS_LIMIT: u64 = 1_000_000;
 
-/// Threads that may be asked for: each core of the generator takes part in the stamps of values.
+/// The most sending threads of a run. The stamp in a written value has 8 bits for the thread's number.
 const CORES_LIMIT: usize = 256;
 
 impl RunArgs {
-    /// Turns the arguments into settings.
-    ///
-    /// # Errors
-    /// If they contradict each other or a server's name does not resolve.
+    /// Validates the arguments, resolves the servers' names, and returns the settings of the run.
     pub fn settings(&self) -> anyhow::Result<Settings> {
         let hosts = Arc::new(Hosts::parse(&self.hosts)?.secured(&self.access)?);
         ensure!(
@@ -398,11 +379,8 @@ impl RunArgs {
             seed: self.seed.unwrap_or_else(|| fastrand::u64(..)),
             verify: self.verify,
         };
-        let phases = Phases {
-            warmup: duration_nanos(self.warmup),
-            duration: duration_nanos(self.duration),
-            drain: duration_nanos(self.drain),
-        };
+        let phases =
+            Phases { warmup: nanos(self.warmup), duration: nanos(self.duration), drain: nanos(self.drain) };
         let timeout_ms = i32::try_from(self.session_timeout.as_millis()).ok().filter(|ms| *ms > 0);
         let timeout_ms = timeout_ms.context(
             "--session-timeout lies between 1ms and 596h (the server narrows it to what it allows)",
@@ -421,13 +399,8 @@ impl RunArgs {
 
     /// The settings of a replay, which has no warm-up and lasts as long as its log.
     pub fn replay_settings(&self) -> anyhow::Result<Settings> {
-        Self {
-            closed: true,
-            warmup: Duration::ZERO,
-            duration: Duration::from_secs(u32::MAX.into()),
-            ..self.clone()
-        }
-        .settings()
+        let duration = Duration::from_secs(u32::MAX.into());
+        Self { closed: true, warmup: Duration::ZERO, duration, ..self.clone() }.settings()
     }
 
     fn pace(&self) -> anyhow::Result<Pace> {

@@ -1,12 +1,9 @@
-//! From the command line to the exit code: 0 all is well, 1 a check or a budget failed, 2 it could not be done.
+//! Runs the command line and writes its results. The exit code is 0 on success, 1 if a check or a budget has
+//! failed, and 2 if the run could not be done.
 
 use crate::{
-    args::{
-        Command, CommandLine, CompareArgs, Invocation, ReplayArgs, RunArgs, ScenarioArgs, SearchArgs,
-        SourceArgs, Verb,
-    },
-    find_max,
-    find_max::{Objective, Search, Step, Verdict},
+    args::{Command, CompareArgs, Invocation, ReplayArgs, RunArgs, ScenarioArgs, SearchArgs, SourceArgs},
+    find_max::{self, Objective, Search, Step, Verdict},
     measure::clock::nanos,
     output::{
         compare,
@@ -19,7 +16,6 @@ use crate::{
     run::{self, Outcome},
     scenario,
     units::three_digits,
-    workload::layout,
 };
 use anyhow::{Context, ensure};
 use serde::Serialize;
@@ -33,49 +29,32 @@ use std::{
 
 /// A server can absorb a replay that is shorter than this in its queues.
 const BURST_SECONDS: f64 = 5.0;
+/// The shell's convention: 128 + SIGINT.
+const EXIT_CODE_INTERRUPTED: i32 = 130;
 
-/// Does what the command line says.
-///
-/// # Errors
-/// If it cannot be done; the text says what to write instead.
+/// Runs the command line. An error message includes a hint for correcting it.
 pub fn invoke(line: Invocation) -> anyhow::Result<ExitCode> {
-    let good = match line.verb {
+    let has_passed = match line.command {
         None => run_once(&line.run)?,
-        Some(Verb::FindMax(arguments)) => find(*arguments)?,
-        Some(Verb::Scenario(arguments)) => run_scenario(&arguments)?,
-        Some(Verb::Replay(arguments)) => replay(&arguments)?,
-        Some(Verb::Compare(arguments)) => compare_runs(&arguments)?,
+        Some(Command::FindMax(arguments)) => find_max_rate(*arguments)?,
+        Some(Command::Scenario(arguments)) => run_scenario(&arguments)?,
+        Some(Command::Replay(arguments)) => replay(&arguments)?,
+        Some(Command::Compare(arguments)) => compare_runs(&arguments)?,
     };
-    Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(1) })
-}
-
-/// The same for a command line without a replay.
-///
-/// # Errors
-/// As [`invoke`].
-pub fn execute(line: CommandLine) -> anyhow::Result<ExitCode> {
-    let verb = line.command.map(|command| match command {
-        Command::FindMax(search) => {
-            let part = SourceArgs { data_log_dir: None, busiest: None };
-            Verb::FindMax(Box::new(SearchArgs { search: *search, replay: None, part }))
-        }
-        Command::Scenario(arguments) => Verb::Scenario(arguments),
-        Command::Compare(arguments) => Verb::Compare(arguments),
-    });
-    invoke(Invocation { verb, run: line.run })
+    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
 /// Set by the first Ctrl-C, which ends the run with the results so far; the second ends the process.
 fn stop_on_signals() -> anyhow::Result<Arc<AtomicBool>> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
-        signal_hook::flag::register_conditional_shutdown(signal, 130, stop.clone())?;
+        signal_hook::flag::register_conditional_shutdown(signal, EXIT_CODE_INTERRUPTED, stop.clone())?;
         signal_hook::flag::register(signal, stop.clone())?;
     }
     Ok(stop)
 }
 
-/// A result that cannot be written must be known before the run, not after it.
+/// Checks before the run that its output files can be written.
 fn check_outputs<'a>(paths: impl IntoIterator<Item = &'a Option<PathBuf>>) -> anyhow::Result<()> {
     for path in paths.into_iter().flatten().filter(|path| path.as_os_str() != "-") {
         let opened = fs::OpenOptions::new().create(true).append(true).open(path);
@@ -105,7 +84,7 @@ fn replay(arguments: &ReplayArgs) -> anyhow::Result<bool> {
     let mut live = Live::new(run.quiet, speed.map_or(0, |speed| (recording.seconds() / speed).ceil() as u64));
     let (outcome, report) = recording.run(&settings, speed, &stop, &mut live)?;
     live.finish();
-    // Each of these writes succeeded in the source.
+    // Every replayed write succeeded in the source, so any failure fails the replay.
     Ok(conclude(&run, &outcome, &report)? && report.total.failed == 0)
 }
 
@@ -125,7 +104,7 @@ fn open_recording(
 /// Writes the results of a run, and returns whether all is well.
 fn conclude(arguments: &RunArgs, outcome: &Outcome, report: &Report) -> anyhow::Result<bool> {
     let to_stdout = arguments.json.as_deref().is_some_and(|path| path.as_os_str() == "-");
-    // Each on its own: one that cannot be written takes no other with it. Standard output, which may be gone, is last.
+    // An output that fails does not prevent the others. Standard output comes last, because it may be closed.
     let mut written = Vec::new();
     if let Some(path) = &arguments.html {
         written.push(write_file(path, page(report).as_bytes()));
@@ -148,11 +127,11 @@ fn conclude(arguments: &RunArgs, outcome: &Outcome, report: &Report) -> anyhow::
         print_note(&format!("loadgen: the run has failed: {why}"));
     }
     written.into_iter().collect::<anyhow::Result<()>>()?;
-    let good = report.failed().is_none() && report.verified();
-    Ok(good && failed.is_empty() && outcome.errors.is_empty())
+    let has_passed = report.failed().is_none() && report.verified();
+    Ok(has_passed && failed.is_empty() && outcome.errors.is_empty())
 }
 
-fn find(SearchArgs { search: mut arguments, replay, part }: SearchArgs) -> anyhow::Result<bool> {
+fn find_max_rate(SearchArgs { search: mut arguments, replay, part }: SearchArgs) -> anyhow::Result<bool> {
     ensure!(!arguments.run.closed, "find-max looks for a rate; a closed loop has none");
     let (quantile, limit) = match (arguments.p50, arguments.p99, arguments.p999) {
         (Some(limit), _, _) => (0.5, limit),
@@ -179,7 +158,7 @@ fn find(SearchArgs { search: mut arguments, replay, part }: SearchArgs) -> anyho
     ] {
         ensure!(!given, "find-max has no {name}; run loadgen {again} that it finds");
     }
-    // The nodes serve every step.
+    // All steps of the search reuse the znodes.
     let keeps_nodes = std::mem::replace(&mut run.keep, true);
     let settings = if replay.is_some() { run.replay_settings()? } else { run.settings()? };
     check_outputs([&arguments.run.json])?;
@@ -191,7 +170,9 @@ fn find(SearchArgs { search: mut arguments, replay, part }: SearchArgs) -> anyho
     let recording =
         replay.map(|path| open_recording(&path, &part, &settings, arguments.run.quiet, &stop)).transpose()?;
     let steps = match &recording {
-        None => find_max::find_max(&settings, objective, search, &stop, &mut live)?,
+        None => find_max::bisect(objective, search, 0.0, &stop, &mut live, |rate, watcher| {
+            find_max::try_rate(&settings, objective, rate, &stop, watcher)
+        })?,
         Some(recording) => {
             // A step below the recorded pace would take longer than the log did.
             let least = recording.rate();
@@ -206,13 +187,13 @@ fn find(SearchArgs { search: mut arguments, replay, part }: SearchArgs) -> anyho
         let reports: Vec<&Report> = steps.iter().map(|step| &step.report).collect();
         write_json(path, &reports)?;
     }
-    let knee = steps.iter().rfind(|step| step.verdict == Verdict::Holds);
+    let highest_held = steps.iter().rfind(|step| step.verdict == Verdict::Holds);
     let mut text = find_max::show(&steps, objective);
-    if let Some((recording, knee)) = recording.zip(knee) {
-        let speed = three_digits(knee.rate / recording.rate());
+    if let Some((recording, highest_held)) = recording.zip(highest_held) {
+        let speed = three_digits(highest_held.rate / recording.rate());
         text += &format!("the server holds {speed} times the recorded pace of {}", recording.description());
-        if knee.report.seconds < BURST_SECONDS {
-            let seconds = three_digits(knee.report.seconds);
+        if highest_held.report.seconds < BURST_SECONDS {
+            let seconds = three_digits(highest_held.report.seconds);
             text += &format!(
                 "\nnote: at that pace the replay took only {seconds} s. The server may not sustain it; replay a longer log."
             );
@@ -220,16 +201,14 @@ fn find(SearchArgs { search: mut arguments, replay, part }: SearchArgs) -> anyho
     }
     let printed = print(text.trim_end());
     if !keeps_nodes {
-        let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
-        layout::remove(&mut client, &settings.plan.root)?;
-        client.close();
+        run::remove(&settings)?;
     }
     printed?;
-    Ok(knee.is_some() && find_max::bounded_by_generator(&steps).is_none())
+    Ok(highest_held.is_some() && find_max::bounded_by_generator(&steps).is_none())
 }
 
-/// A server can take a short log into its queues and still meet the objective, at any rate. So a step holds
-/// only the rate that it has reached. A failed write is never the generator's fault.
+/// A server can absorb a short log in its queues and meet the objective at any rate. So a step that holds
+/// counts only with the rate that it has reached. A failed write is never the generator's fault.
 fn judge_replay(recording: &Recording, mut step: Step) -> Step {
     let reached = recording.rate() * recording.seconds() / step.report.seconds;
     match step.verdict {
@@ -264,14 +243,14 @@ fn compare_runs(arguments: &CompareArgs) -> anyhow::Result<bool> {
     let (before, after) = compare::read_both(&arguments.before, &arguments.after)?;
     let lines = compare::compare(&before, &after)?;
     print(compare::show(&lines, (before.len(), after.len())).trim_end())?;
-    for difference in compare::unlike(&before, &after) {
+    for difference in compare::load_differences(&before, &after) {
         print(&format!("note: the loads differ in {difference}"))?;
     }
-    let dead = compare::dead(&before, &after);
-    for run in &dead {
+    let failed_runs = compare::failed_runs(&before, &after);
+    for run in &failed_runs {
         print_note(&format!("loadgen: nothing to compare: {run}"));
     }
-    if !dead.is_empty() && !arguments.fail_if.is_empty() {
+    if !failed_runs.is_empty() && !arguments.fail_if.is_empty() {
         return Ok(false);
     }
     compare::check_runs((before.len(), after.len()), &arguments.fail_if, arguments.by_blocks)?;
@@ -283,14 +262,14 @@ fn compare_runs(arguments: &CompareArgs) -> anyhow::Result<bool> {
     Ok(failed.is_empty())
 }
 
-/// Text and a line end on standard output.
+/// Prints a line on standard output.
 fn print(text: &str) -> anyhow::Result<()> {
     let mut stdout = std::io::stdout().lock();
-    taken(writeln!(stdout, "{text}").and_then(|()| stdout.flush()))
+    ignore_broken_pipe(writeln!(stdout, "{text}").and_then(|()| stdout.flush()))
 }
 
-/// A reader that has seen enough (`| head`) is no failure of the run; a full disk is.
-fn taken(written: std::io::Result<()>) -> anyhow::Result<()> {
+/// A closed pipe, as with `| head`, does not fail the run. A full disk does.
+fn ignore_broken_pipe(written: std::io::Result<()>) -> anyhow::Result<()> {
     match written {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(error).context("cannot write the results to standard output")

@@ -1,4 +1,5 @@
-//! The highest rate at which a latency objective holds, found by bisection.
+//! `loadgen find-max`: finds the highest rate at which a latency objective holds, by bisection. That rate is
+//! the *knee*. A *step* is one run at one rate.
 
 use crate::{
     measure::{
@@ -8,7 +9,7 @@ use crate::{
     output::report::{RECORDED, Report},
     run::{self, Settings, Watcher},
     units::{show_count, show_nanos, three_digits},
-    workload::mix::{Pace, Plan, Stream},
+    workload::mix::Pace,
 };
 use std::{
     fmt::Write,
@@ -18,44 +19,41 @@ use std::{
     },
 };
 
-/// What must hold.
+/// The latency objective: the response time at `quantile`, such as 0.99, must not exceed `limit`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Objective {
-    /// Which quantile, such as 0.99.
     pub(crate) quantile: f64,
-    /// Response time at it, at most.
     pub(crate) limit: Nanos,
 }
 
-/// How the search goes.
+/// The bounds of the search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Search {
     /// First rate tried, operations a second.
     pub(crate) from: f64,
-    /// Never more than this.
+    /// The highest rate that is tried.
     pub(crate) most: f64,
     /// Stop when the bounds are this close, such as 0.05 for 5%.
     pub(crate) precision: f64,
 }
 
-/// Runs that a search may take.
+/// The most steps of a search.
 const RUNS_LIMIT: usize = 40;
 
-/// How a tried rate went.
+/// The result of a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// The objective held, and all that was due was answered without a failure.
     Holds,
-    /// It did not.
+    /// The objective was missed, or a request failed.
     Misses,
-    /// It did not, and the generator was busy or late: the server is not to blame before it has one of its own.
+    /// Like `Misses`, but the generator was busy or late, so the server may not be the cause.
     GeneratorLimits,
-    /// Ended early: it says nothing.
+    /// The step was interrupted, and proves nothing.
     Interrupted,
 }
 
 impl Verdict {
-    /// In tables.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Holds => "holds",
@@ -73,29 +71,11 @@ pub struct Step {
     pub rate: f64,
     /// Response time at the objective's quantile.
     pub(crate) at_quantile: Nanos,
-    /// How it went.
     pub verdict: Verdict,
-    /// The run.
     pub report: Report,
 }
 
-/// Bisects. The streams' proportions are kept.
-///
-/// # Errors
-/// If a run cannot be done.
-pub(crate) fn find_max(
-    settings: &Settings,
-    objective: Objective,
-    search: Search,
-    stop: &Arc<AtomicBool>,
-    watcher: &mut dyn Watcher,
-) -> anyhow::Result<Vec<Step>> {
-    bisect(objective, search, 0.0, stop, watcher, |rate, watcher| {
-        try_rate(settings, objective, rate, stop, watcher)
-    })
-}
-
-/// The search for any load. After a miss it tries no rate below `least`.
+/// Runs the search, and returns its steps by rising rate. After a miss it tries no rate below `least`.
 pub(crate) fn bisect(
     objective: Objective,
     search: Search,
@@ -105,12 +85,12 @@ pub(crate) fn bisect(
     mut try_rate: impl FnMut(f64, &mut dyn Watcher) -> anyhow::Result<Step>,
 ) -> anyhow::Result<Vec<Step>> {
     let mut steps: Vec<Step> = Vec::new();
-    let (mut good, mut bad): (f64, Option<f64>) = (0.0, None);
+    let (mut highest_held, mut lowest_missed): (f64, Option<f64>) = (0.0, None);
     let mut rate = search.from.min(search.most);
     let mut repeated = None;
     while steps.len() < RUNS_LIMIT && !stop.load(Ordering::Relaxed) {
-        let step = try_rate(rate, &mut Quiet(watcher))?;
-        let again = step.verdict == Verdict::GeneratorLimits && repeated != Some(rate);
+        let step = try_rate(rate, &mut SecondsOnly(watcher))?;
+        let must_repeat = step.verdict == Verdict::GeneratorLimits && repeated != Some(rate);
         watcher.step(&format!(
             "{:>12}/s  p{} {:>8}  {}",
             show_count(rate as u64),
@@ -120,41 +100,43 @@ pub(crate) fn bisect(
         ));
         let verdict = step.verdict;
         steps.push(step);
-        if again {
-            // Somebody else may have had the generator's CPU: once more, before the search goes by it.
+        if must_repeat {
+            // Another process may have taken the generator's CPU, so try this rate once more.
             repeated = Some(rate);
             continue;
         }
         match verdict {
-            Verdict::Holds => good = rate,
-            Verdict::Misses | Verdict::GeneratorLimits => bad = Some(rate),
+            Verdict::Holds => highest_held = rate,
+            Verdict::Misses | Verdict::GeneratorLimits => lowest_missed = Some(rate),
             Verdict::Interrupted => break,
         }
-        rate = match bad {
-            None if good >= search.most => break,
-            None => (good * 2.0).min(search.most),
-            Some(bad) if good == 0.0 && (bad < 1.0 || bad <= least) => break,
-            Some(bad) if good == 0.0 => (bad / 4.0).max(least),
-            Some(bad) if bad / good <= 1.0 + search.precision => break,
-            Some(bad) => f64::midpoint(good, bad),
+        rate = match lowest_missed {
+            None if highest_held >= search.most => break,
+            None => (highest_held * 2.0).min(search.most),
+            Some(lowest_missed) if highest_held == 0.0 && (lowest_missed < 1.0 || lowest_missed <= least) => {
+                break;
+            }
+            Some(lowest_missed) if highest_held == 0.0 => (lowest_missed / 4.0).max(least),
+            Some(lowest_missed) if lowest_missed / highest_held <= 1.0 + search.precision => break,
+            Some(lowest_missed) => f64::midpoint(highest_held, lowest_missed),
         };
     }
     steps.sort_by(|a, b| a.rate.total_cmp(&b.rate));
     Ok(steps)
 }
 
-/// Samples from which on a quantile is one, and not the largest of all.
+/// The fewest samples for which the quantile differs from the maximum.
 fn samples_needed(quantile: f64) -> u64 {
     (1.0 / (1.0 - quantile)).round() as u64
 }
 
-/// How long to measure: as asked for, or (within a minute) until there are samples enough.
-fn length(asked: Nanos, quantile: f64, rate: f64) -> Nanos {
+/// The duration of a step: as requested, or up to 60 s if the quantile needs more samples.
+fn step_duration(asked: Nanos, quantile: f64, rate: f64) -> Nanos {
     let needed = 1.2 * samples_needed(quantile) as f64 / rate * SECOND as f64;
     asked.max((needed as Nanos).min(60 * SECOND))
 }
 
-/// The rate at which nothing but the generator ended the search, if it did.
+/// The step above the knee, if only the generator has made it miss.
 pub(crate) fn bounded_by_generator(steps: &[Step]) -> Option<&Step> {
     let knee = steps.iter().rposition(|step| step.verdict == Verdict::Holds)?;
     let next = steps.get(knee + 1)?;
@@ -162,35 +144,32 @@ pub(crate) fn bounded_by_generator(steps: &[Step]) -> Option<&Step> {
     tries.all(|step| step.verdict == Verdict::GeneratorLimits).then_some(next)
 }
 
-fn try_rate(
+/// Runs one step of a generated load. The streams keep their proportions.
+pub(crate) fn try_rate(
     settings: &Settings,
     objective: Objective,
     rate: f64,
     stop: &Arc<AtomicBool>,
     watcher: &mut dyn Watcher,
 ) -> anyhow::Result<Step> {
-    let mut plan: Plan = (*settings.plan).clone();
-    if let Pace::Open { streams, .. } = &mut plan.pace {
+    let mut settings = settings.clone();
+    if let Pace::Open { streams, .. } = &mut Arc::make_mut(&mut settings.plan).pace {
         let sum: f64 = streams.iter().map(|stream| stream.rate).sum();
-        *streams = streams
-            .iter()
-            .map(|stream| Stream { rate: stream.rate / sum * rate, mix: stream.mix.clone() })
-            .collect();
+        streams.iter_mut().for_each(|stream| stream.rate = stream.rate / sum * rate);
     }
-    let mut settings = Settings { plan: Arc::new(plan), ..settings.clone() };
-    settings.phases.duration = length(settings.phases.duration, objective.quantile, rate);
+    settings.phases.duration = step_duration(settings.phases.duration, objective.quantile, rate);
     let outcome = run::run(&settings, stop.clone(), watcher)?;
     Ok(judge(objective, rate, &outcome, Report::new(&settings, &outcome)))
 }
 
-/// The step that a finished run amounts to.
+/// Turns a finished run into a step.
 pub(crate) fn judge(objective: Objective, rate: f64, outcome: &run::Outcome, report: Report) -> Step {
     let at_quantile = outcome.measured.response_at(objective.quantile);
     Step { rate, at_quantile, verdict: verdict(&report, at_quantile, objective.limit), report }
 }
 
-/// What was due (with Poisson arrivals not exactly rate x time) is what succeeded and what failed, whenever it was
-/// answered: whether that was soon enough, the objective says.
+/// A step holds if every request that was due has succeeded, and the objective is met. The count is not
+/// compared with rate x time, because Poisson arrivals scatter around that.
 fn verdict(report: &Report, at_quantile: Nanos, limit: Nanos) -> Verdict {
     let answered = report.total.succeeded > 0 && report.total.failed == 0;
     if report.interrupted {
@@ -204,17 +183,16 @@ fn verdict(report: &Report, at_quantile: Nanos, limit: Nanos) -> Verdict {
     }
 }
 
-/// Passes nothing on but the seconds.
-struct Quiet<'a>(&'a mut dyn Watcher);
+/// Forwards the lines of each second, and drops the progress messages.
+struct SecondsOnly<'a>(&'a mut dyn Watcher);
 
-impl Watcher for Quiet<'_> {
+impl Watcher for SecondsOnly<'_> {
     fn second(&mut self, second: &Second) {
         self.0.second(second);
     }
-    fn step(&mut self, _text: &str) {}
 }
 
-/// The tried rates as a table, with the knee and what to know before quoting it.
+/// The steps as a table, followed by the knee and any caveats.
 pub(crate) fn show(steps: &[Step], objective: Objective) -> String {
     let mut out = String::new();
     let name = format!("p{}", objective.quantile * 100.0);
@@ -234,25 +212,17 @@ pub(crate) fn show(steps: &[Step], objective: Objective) -> String {
             if Some(index) == knee { "  <- knee" } else { "" }
         );
     }
-    match knee {
+    let limit = show_nanos(objective.limit);
+    let _ = match knee {
         Some(at) => {
-            let _ = writeln!(
-                out,
-                "{} with {name} <= {}: {}/s",
-                if bounded_by_generator(steps).is_some() {
-                    "lower bound, set by the generator, of the highest rate"
-                } else {
-                    "highest rate"
-                },
-                show_nanos(objective.limit),
-                show_count(steps[at].rate as u64)
-            );
+            let kind = match bounded_by_generator(steps) {
+                Some(_) => "lower bound, set by the generator, of the highest rate",
+                None => "highest rate",
+            };
+            writeln!(out, "{kind} with {name} <= {limit}: {}/s", show_count(steps[at].rate as u64))
         }
-        None => {
-            let _ =
-                writeln!(out, "no rate was found at which {name} <= {} holds", show_nanos(objective.limit));
-        }
-    }
+        None => writeln!(out, "no rate was found at which {name} <= {limit} holds"),
+    };
     if steps.iter().any(|step| step.verdict == Verdict::Interrupted) {
         let _ = writeln!(
             out,
@@ -292,18 +262,19 @@ pub(crate) fn show(steps: &[Step], objective: Objective) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::CommandLine;
+    use crate::args::Invocation;
     use clap::Parser;
 
     fn report() -> Report {
-        let line = CommandLine::try_parse_from(["loadgen", "--writes", "1k/s", "--poisson"]).unwrap();
+        let line = Invocation::try_parse_from(["loadgen", "--writes", "1k/s", "--poisson"]).unwrap();
         let settings = line.run.settings().unwrap();
         let mut report = Report::new(&settings, &run::Outcome::default());
         report.total.succeeded = 940;
         report
     }
 
-    /// Danger: a server is said to be at its end where the generator was, or where Poisson sent less than the mean.
+    /// Danger: the server is blamed for the generator's limit, or for a Poisson stream that sent less than
+    /// its mean.
     #[test]
     fn step_verdict_separates_server_and_generator_limits() {
         let (fast, limit) = (1_000_000, 5_000_000);
@@ -344,7 +315,7 @@ mod tests {
         assert!(!show(&[step(1e3, Verdict::Misses)], objective).contains("note"));
     }
 
-    /// Danger: what the generator could not send is taken for what the server can hold.
+    /// Danger: the generator's limit is reported as the server's.
     #[test]
     fn a_generator_that_ends_the_search_makes_a_lower_bound() {
         let step = |rate, verdict| Step { rate, at_quantile: 1, verdict, report: report() };
@@ -361,9 +332,9 @@ mod tests {
     /// Danger: a p99 of ten answers.
     #[test]
     fn quantile_with_too_few_samples_is_flagged() {
-        assert_eq!(length(2 * SECOND, 0.99, 1e3), 2 * SECOND);
-        assert_eq!(length(2 * SECOND, 0.99, 10.0), 12 * SECOND);
-        assert_eq!(length(2 * SECOND, 0.999, 0.1), 60 * SECOND);
+        assert_eq!(step_duration(2 * SECOND, 0.99, 1e3), 2 * SECOND);
+        assert_eq!(step_duration(2 * SECOND, 0.99, 10.0), 12 * SECOND);
+        assert_eq!(step_duration(2 * SECOND, 0.999, 0.1), 60 * SECOND);
         let mut few = report();
         few.total.succeeded = 99;
         let step = Step { rate: 1.5, at_quantile: 1, verdict: Verdict::Holds, report: few };

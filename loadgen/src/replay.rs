@@ -1,8 +1,9 @@
 //! `loadgen replay`: sends the writes of a transaction log again, below the root of the load.
 //!
-//! `source` reads the files, `outline` follows the tree without its values, and `script` turns both into cues
-//! on a thread of its own. `sender` is the load of one engine, and sends the cues as `order` allows. Memory
-//! grows with the tree and the open sessions, never with the log.
+//! `source` reads the files, and `outline` tracks the source's tree without its values. On a thread of its
+//! own, `script` turns both into *cues*: requests, each with its connection and its due time. `sender` is the
+//! load of one engine, and sends the cues as `order` allows. Memory grows with the tree and the open
+//! sessions, never with the log.
 
 mod order;
 mod outline;
@@ -23,7 +24,13 @@ use crate::{
     output::report::{LoadFacts, RECORDED, Report, load_facts},
     run::{self, Outcome, Settings, Watcher},
     units::{show_count, three_digits},
-    workload::{claim::Claim, layout, operation::put_read, traffic::Shared, verify::Findings},
+    workload::{
+        claim::Claim,
+        layout,
+        operation::{literal, put_read},
+        traffic::Shared,
+        verify::Findings,
+    },
 };
 use anyhow::{Context, anyhow, ensure};
 use outline::Outline;
@@ -54,7 +61,7 @@ const EXAMPLES_LIMIT: usize = 3;
 pub struct Recording {
     source: Source,
     period: Period,
-    /// The places where a log may be missing.
+    /// A warning for each place where a log file may be missing.
     gaps: Vec<String>,
 }
 
@@ -91,9 +98,6 @@ impl Watcher for Progress<'_> {
 
 impl Recording {
     /// Reads the whole source once, so that damage is found before anything is sent.
-    ///
-    /// # Errors
-    /// If the source cannot be read, is damaged or has no transactions.
     pub fn open(
         path: &Path,
         log_dir: Option<&Path>,
@@ -124,7 +128,7 @@ impl Recording {
         own_server::refuse(settings, &self.source.path, dirs, self.period.last)
     }
 
-    /// At the recorded pace.
+    /// The length of the period at the recorded pace.
     pub(crate) fn seconds(&self) -> f64 {
         self.period.seconds()
     }
@@ -134,7 +138,8 @@ impl Recording {
         self.period.transactions as f64 / self.seconds()
     }
 
-    /// The same for every copy of the source, so that `compare` can tell other sources apart.
+    /// Describes the period without its path, so that `compare` can check that two runs replayed the same
+    /// log.
     pub(crate) fn description(&self) -> String {
         let Period { first, last, transactions, .. } = self.period;
         format!(
@@ -144,10 +149,9 @@ impl Recording {
         )
     }
 
-    /// Lays out the tree, replays the period at `speed` or as fast as its order allows, and tidies up.
-    ///
-    /// # Errors
-    /// If no server can be reached, or the tree cannot be laid out. Failed writes are in the report.
+    /// Creates the initial tree, replays the period, and deletes the tree. Without `speed`, the writes are
+    /// sent as fast as their order allows. Fails if no server can be reached, or the tree cannot be created.
+    /// Failed writes are only reported.
     pub fn run(
         &self,
         settings: &Settings,
@@ -160,22 +164,22 @@ impl Recording {
         let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
         layout::own(&mut client, &settings.plan.root)?;
         watcher.step("laying out the nodes");
-        client.delete_tree(&top(settings))?;
+        client.delete_tree(&replay_root(settings))?;
         client.close();
         let played = self.play(settings, speed, stop, &mut Progress::new(watcher));
-        let mut left = None;
+        let mut cleanup_error = None;
         if !settings.keep {
             watcher.step("deleting the nodes");
             let root = &settings.plan.root;
-            left = run::remove(settings)
+            cleanup_error = run::remove(settings)
                 .err()
                 .map(|error| format!("The nodes under {root} are left on the server: {error:#}."));
         }
-        let (mut outcome, facts) = played.map_err(|error| match &left {
-            Some(left) => anyhow!("{error:#}\n{left}"),
+        let (mut outcome, facts) = played.map_err(|error| match &cleanup_error {
+            Some(cleanup_error) => anyhow!("{error:#}\n{cleanup_error}"),
             None => error,
         })?;
-        outcome.errors.extend(left);
+        outcome.errors.extend(cleanup_error);
         let report = self.report(settings, speed, &outcome, facts);
         Ok((outcome, report))
     }
@@ -189,21 +193,22 @@ impl Recording {
     ) -> anyhow::Result<(Outcome, ScriptFacts)> {
         let (hosts, connections) = (&settings.hosts, settings.plan.connections);
         let (shared, signals) = (Arc::new(Shared::new(1, stop.clone())), progress.signals.clone());
-        let (clock, server_before) = (Clock::start(), ServerFacts::ask(hosts));
-        let ((cues, batches), (lines, received)) =
-            (sync_channel(BATCHES_LIMIT), sync_channel(run::LINES_LIMIT));
+        let (clock, server_before) = (Clock::start(), ServerFacts::query(hosts));
+        let ((cues, batches), (intervals, received)) =
+            (sync_channel(BATCHES_LIMIT), sync_channel(run::INTERVALS_LIMIT));
         let mut links: Vec<Link> =
             (0..=connections).map(|index| Link::new(index, index as u64, index % hosts.list.len())).collect();
         links[0].claim = Some(Claim::of(&settings.plan.root));
         let stall_timeout = Nanos::from(settings.timeout_ms.unsigned_abs()) * MILLISECOND;
-        let (both, recorder) = ((shared.clone(), signals.clone()), Recorder::new(0, speed.is_some(), lines));
-        let sender =
-            CueSender::new(both, top(settings), speed, stall_timeout, links.len(), batches, recorder);
+        let (root, recorder) = (replay_root(settings), Recorder::new(0, speed.is_some(), intervals));
+        let state = (shared.clone(), signals.clone());
+        let sender = CueSender::new(state, root, speed, stall_timeout, links.len(), batches, recorder);
         let engine = Engine::new(clock, hosts.clone(), settings.timeout_ms, links, sender)?;
         let fail = |error: &anyhow::Error| shared.fail(format!("{error:#}"));
         thread::scope(|scope| {
             let script = scope.spawn(|| {
-                // Held until a failure is reported, or the sender would take the script for complete.
+                // Keep the channel open until a failure is reported, or the sender would take the script for
+                // complete.
                 let out = cues;
                 script::write(&self.source, self.period, connections, out.clone(), || {
                     stop.load(Ordering::Relaxed)
@@ -211,7 +216,7 @@ impl Recording {
                 .inspect_err(fail)
             });
             let sender = scope.spawn(|| {
-                let _ = rustix::thread::set_current_timer_slack(Some(1_000.try_into().expect("not zero")));
+                run::reduce_timer_slack();
                 engine.run().map(|sender| sender.measured).inspect_err(fail)
             });
             while shared.begin.load(Ordering::Acquire) == Nanos::MAX
@@ -224,7 +229,7 @@ impl Recording {
             let collected = run::collect(settings, clock, &shared, &received, progress).inspect_err(fail);
             let is_complete = signals.is_complete.load(Ordering::Acquire);
             let mut outcome =
-                Outcome { server_before, server_after: ServerFacts::ask(hosts), ..Outcome::default() };
+                Outcome { server_before, server_after: ServerFacts::query(hosts), ..Outcome::default() };
             // The script of an incomplete replay may be blocked on its channel until the sender ends.
             signals.may_leave.store(!is_complete, Ordering::Release);
             let written = script.join().map_err(|_| anyhow!("the reader of the source panicked")).flatten();
@@ -244,7 +249,7 @@ impl Recording {
             outcome.server_gone =
                 !is_complete && run::connect_any(hosts, settings.timeout_ms).map(Client::close).is_err();
             (outcome.timeline, outcome.spent) = collected?;
-            outcome.without_server = shared.presence.without(outcome.measured.window);
+            outcome.without_server = shared.presence.outage_time(outcome.measured.window);
             outcome.interrupted = !is_complete && stop.load(Ordering::Relaxed);
             if !is_complete && !outcome.interrupted {
                 outcome.errors.push("Only a part of the log was replayed.".to_owned());
@@ -290,7 +295,7 @@ impl Recording {
 }
 
 /// The znode that takes the place of the source's root.
-fn top(settings: &Settings) -> String {
+fn replay_root(settings: &Settings) -> String {
     format!("{}/replay", settings.plan.root)
 }
 
@@ -298,19 +303,14 @@ fn top(settings: &Settings) -> String {
 /// others.
 fn read_back(settings: &Settings, outline: &Outline) -> anyhow::Result<Findings> {
     let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
-    let top = top(settings);
-    client.call(OpCode::Sync, |out| zkfast_wire::jute::put_text(out, &top)).context("cannot sync")?;
-    let (mut asked, mut answered, mut findings) =
-        (outline.nodes.keys(), outline.nodes.iter(), Findings::default());
+    let replay_root = replay_root(settings);
+    client.call(OpCode::Sync, |out| zkfast_wire::jute::put_text(out, &replay_root)).context("cannot sync")?;
+    let mut findings = Findings::default();
     client.pipeline(
-        outline.nodes.len() as u64,
+        &outline.nodes,
         OpCode::Exists,
-        |_, out| {
-            let path = asked.next().expect("one request for each");
-            put_read(out, |out| out.extend_from_slice(format!("{top}{path}").as_bytes()), false);
-        },
-        |_, _, body| {
-            let (path, node) = answered.next().expect("one answer for each");
+        |(path, _), out| put_read(out, literal(&format!("{replay_root}{path}")), false),
+        |(path, node), _, body| {
             let version = node.version.wrapping_sub(node.first_version);
             let expected = (node.bytes, version, node.children, node.owner.is_some());
             let found = Stat::decode(&mut Decoder::new(body)).ok().map(|stat| {

@@ -1,9 +1,10 @@
-//! One measured run: probe, lay out, load, read back, tidy up.
+//! One measured run: it creates the znodes, sends the load, reads the results back with `--verify`, and
+//! deletes the znodes. A *core* is one of the generator's sending threads.
 
 use crate::{
     connection::{client::Client, engine::Engine, hosts::Hosts, link::Link},
     measure::{
-        clock::{Clock, Nanos, SECOND},
+        clock::{Clock, MILLISECOND, Nanos, SECOND},
         facts::ServerFacts,
         process::{self, Usage},
         record::{Interval, Measured, Recorder, histogram},
@@ -13,8 +14,7 @@ use crate::{
         claim::Claim,
         layout,
         mix::{Mix, Pace, Plan},
-        operation::{Operation, put_path},
-        stamp::Expectation,
+        operation::{Operation, literal, put_path},
         traffic::{Phases, Shared, Traffic},
         verify::{Findings, Witness},
     },
@@ -32,23 +32,23 @@ use std::{
 };
 use zkfast_wire::OpCode;
 
-/// Seconds of lines, of all cores, that the collector may lag behind; a quarter of a megabyte each.
-pub(crate) const LINES_LIMIT: usize = 64;
+/// The most one-second intervals, from all cores, that may wait for [`collect`]. Each takes 250 KB.
+pub(crate) const INTERVALS_LIMIT: usize = 64;
 
-/// A tree of this many nodes takes long enough to create that the sessions are tried first.
+/// Before it creates so many znodes, which takes long, a run checks that the servers accept all its sessions.
 const LARGE_TREE: u64 = 100_000;
 
 /// The default of the servers' `maxClientCnxns`.
 const DEFAULT_CONNECTIONS_MAX: usize = 60;
 
-/// What a run is to do.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where the servers are.
+    /// The servers.
     pub hosts: Arc<Hosts>,
-    /// What is sent.
+    /// The operations, their pace and their znodes.
     pub plan: Arc<Plan>,
-    /// How long.
+    /// The lengths of the warm-up, the measurement and the drain.
     pub phases: Phases,
     /// Threads that send.
     pub cores: usize,
@@ -56,29 +56,29 @@ pub struct Settings {
     pub timeout_ms: i32,
     /// Children of the node that `children` lists.
     pub list_children: u64,
-    /// Local server processes to watch.
+    /// The local server processes whose CPU time and memory are reported.
     pub pids: Vec<u32>,
     /// Leave the nodes on the server.
     pub keep: bool,
 }
 
-/// CPU time of server and generator over the counted part.
+/// CPU time of server and generator over the measured part.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Spent {
-    /// Of the generator, all threads, nanoseconds.
+    /// The CPU time of all threads of the generator.
     pub client_cpu: Nanos,
-    /// Of the server, if it was named; nanoseconds.
+    /// The CPU time of the server, if `--pid` names it.
     pub server_cpu: Option<Nanos>,
     /// Resident memory of the server at the end, bytes.
     pub(crate) server_resident_bytes: Option<u64>,
-    /// Wall time between the two looks at the clocks, nanoseconds.
+    /// The wall time over which the CPU times were measured, nanoseconds.
     pub elapsed: Nanos,
 }
 
-/// What came of a run.
+/// The raw results of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// All cores together.
+    /// The measurements of all cores.
     pub measured: Measured,
     /// Second by second.
     pub timeline: Timeline,
@@ -92,7 +92,7 @@ pub struct Outcome {
     pub server_after: ServerFacts,
     /// When the load began.
     pub began: SystemTime,
-    /// Of the counted part, nanoseconds without a connection to any server.
+    /// The time within the measured part without a connection to any server.
     pub(crate) without_server: Nanos,
     /// No connection was left at the end, and no server could be reached.
     pub server_gone: bool,
@@ -120,18 +120,15 @@ impl Default for Outcome {
     }
 }
 
-/// Sees a run while it goes on.
+/// Receives the progress of a run.
 pub trait Watcher {
     /// A second is over.
-    fn second(&mut self, second: &timeline::Second);
-    /// The run takes a step worth a line.
-    fn step(&mut self, text: &str);
+    fn second(&mut self, _second: &timeline::Second) {}
+    /// The run begins a new step, which `text` describes.
+    fn step(&mut self, _text: &str) {}
 }
 
-/// Does the run. `stop` ends it early, with the results so far.
-///
-/// # Errors
-/// If the servers cannot be reached or prepared, or the generator lacks resources.
+/// Runs a load. Setting `stop` ends it early, with the results so far.
 pub fn run(settings: &Settings, stop: Arc<AtomicBool>, watcher: &mut dyn Watcher) -> anyhow::Result<Outcome> {
     process::raise_open_files_limit();
     process::usage_of_all(&settings.pids)?;
@@ -163,7 +160,7 @@ fn lay_out_and_run(
     run_laid_out(settings, stop, watcher)
 }
 
-/// A moment of pings from the same sessions, which needs no tree.
+/// Settings for 10 ms of pings from the same number of sessions, which need no znodes.
 fn trial(settings: &Settings) -> Settings {
     let mut plan = Plan::clone(&settings.plan);
     plan.pace = Pace::Closed { mix: Mix::only(Operation::Ping), in_flight: 1 };
@@ -174,78 +171,66 @@ fn trial(settings: &Settings) -> Settings {
 
 struct Unwatched;
 
-impl Watcher for Unwatched {
-    fn second(&mut self, _second: &timeline::Second) {}
-    fn step(&mut self, _text: &str) {}
-}
+impl Watcher for Unwatched {}
 
-/// The same where [`layout::prepare`] has made the nodes.
-///
-/// # Errors
-/// As [`run`].
+/// Like [`run`], after [`layout::prepare`] has created the znodes.
 pub fn run_laid_out(
     settings: &Settings,
     stop: Arc<AtomicBool>,
     watcher: &mut dyn Watcher,
 ) -> anyhow::Result<Outcome> {
     let plan = &settings.plan;
-    catch_up(settings);
-    let server_before = ServerFacts::ask(&settings.hosts);
+    sync_servers(settings);
+    let server_before = ServerFacts::query(&settings.hosts);
     let began = SystemTime::now();
 
     let clock = Clock::start();
     let shared = Arc::new(Shared::new(settings.cores, stop.clone()));
-    let (lines, received) = sync_channel(LINES_LIMIT);
+    let (intervals, received) = sync_channel(INTERVALS_LIMIT);
     let mut threads = Vec::new();
     for core in 0..settings.cores {
-        let recorder = Recorder::new(core, matches!(plan.pace, Pace::Open { .. }), lines.clone());
+        let recorder = Recorder::new(core, matches!(plan.pace, Pace::Open { .. }), intervals.clone());
         let engine = engine(settings, clock, shared.clone(), core, recorder)?;
         let shared = shared.clone();
         let body = move || {
-            let _ = rustix::thread::set_current_timer_slack(Some(1_000.try_into().expect("not zero")));
-            // Finished here: the collector waits until the last core has let go of its end of the channel.
+            reduce_timer_slack();
+            // Finish on this thread: `collect` returns only when every core has dropped its sender.
             engine.run().map(Traffic::finish).inspect_err(|error| shared.fail(format!("{error:#}")))
         };
         threads.push(thread::Builder::new().name(format!("loadgen-{core}")).spawn(body)?);
     }
-    drop(lines);
+    drop(intervals);
     watcher.step(&format!("connecting {} sessions", plan.connections));
     let (timeline, spent) = collect(settings, clock, &shared, &received, watcher)?;
-    let mut together: Option<(Measured, Option<Box<Witness>>)> = None;
+    let mut results = Vec::new();
     for thread in threads {
-        let (measured, witness) =
-            thread.join().map_err(|_| anyhow!("a core of the generator panicked"))??;
-        match &mut together {
-            None => together = Some((measured, witness)),
-            Some((all, witnesses)) => {
-                all.add(measured);
-                if let (Some(own), Some(other)) = (witnesses.as_mut(), witness) {
-                    own.add(*other);
-                }
-            }
-        }
+        results.push(thread.join().map_err(|_| anyhow!("a core of the generator panicked"))??);
     }
     if let Some(why) = shared.failure.lock().expect("nobody panics with it").take() {
         return Err(anyhow!(why));
     }
-    let (measured, witness) = together.context("no core ran")?;
-    let server_after = ServerFacts::ask(&settings.hosts);
-    let without_server = shared.presence.without(measured.window);
-    // The connections may be on their way back.
+    let mut results = results.into_iter();
+    let (mut measured, mut witness) = results.next().context("no core ran")?;
+    for (other_measured, other_witness) in results {
+        measured.add(other_measured);
+        if let (Some(witness), Some(other)) = (&mut witness, other_witness) {
+            witness.add(*other);
+        }
+    }
+    let server_after = ServerFacts::query(&settings.hosts);
+    let without_server = shared.presence.outage_time(measured.window);
+    // The links may still be reconnecting, so try one more connection.
     let server_gone = shared.presence.is_none_up()
         && connect_any(&settings.hosts, settings.timeout_ms).map(Client::close).is_err();
     let mut errors = Vec::new();
-    let findings = match witness {
-        None => None,
-        Some(witness) => {
-            watcher.step("reading back what was acknowledged");
-            read_back(settings, *witness)
-                .map_err(|error| {
-                    errors.push(format!("What was acknowledged cannot be read back: {error:#}."))
-                })
-                .ok()
+    let mut findings = None;
+    if let Some(witness) = witness {
+        watcher.step("reading back what was acknowledged");
+        match read_back(settings, *witness) {
+            Ok(found) => findings = Some(found),
+            Err(error) => errors.push(format!("What was acknowledged cannot be read back: {error:#}.")),
         }
-    };
+    }
     if !settings.keep {
         watcher.step("deleting the nodes");
         if let Err(error) = remove(settings) {
@@ -268,6 +253,12 @@ pub fn run_laid_out(
     })
 }
 
+/// Lets the timers of this thread fire within 1 us, instead of Linux's default of 50 us.
+pub(crate) fn reduce_timer_slack() {
+    let _ = rustix::thread::set_current_timer_slack(Some(1_000.try_into().expect("not zero")));
+}
+
+/// Deletes the run's root with all its znodes.
 pub(crate) fn remove(settings: &Settings) -> anyhow::Result<()> {
     let mut client = connect_any(&settings.hosts, settings.timeout_ms)?;
     layout::remove(&mut client, &settings.plan.root)?;
@@ -275,24 +266,21 @@ pub(crate) fn remove(settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until every server has what was laid out through one of them, so that no read finds too little.
-fn catch_up(settings: &Settings) {
+/// Syncs every server, so that no read of the load misses a znode that was created through another server.
+fn sync_servers(settings: &Settings) {
     if settings.hosts.list.len() < 2 {
         return;
     }
     for host in &settings.hosts.list {
-        // A server that is down now is the load's to find.
+        // The load itself reports a server that is down.
         let Ok(mut client) = Client::connect(host, settings.timeout_ms) else { continue };
-        let root = settings.plan.root.as_bytes();
-        let _ = client.call(OpCode::Sync, |out| put_path(out, |out| out.extend_from_slice(root)));
+        let _ = client.call(OpCode::Sync, |out| put_path(out, literal(&settings.plan.root)));
         client.close();
     }
 }
 
 /// A session on the first server that gives one.
-///
-/// # Errors
-/// The last server's error if none does.
+/// If all refuse, the error is the last server's.
 pub fn connect_any(hosts: &Hosts, timeout_ms: i32) -> anyhow::Result<Client> {
     let mut last = anyhow!("no server is named");
     for host in &hosts.list {
@@ -312,18 +300,14 @@ fn engine(
     recorder: Recorder,
 ) -> anyhow::Result<Engine<Traffic>> {
     let plan = &settings.plan;
-    let numbers: Vec<u64> =
-        (core..plan.connections).step_by(settings.cores).map(|number| number as u64).collect();
+    let numbers = (core..plan.connections).step_by(settings.cores);
     let regular = numbers.len();
+    // A mix that opens and closes sessions gets a second link for each regular one.
     let churn = if plan.pace.has(Operation::Session) { regular } else { 0 };
     let mut links: Vec<Link> = numbers
-        .iter()
-        .copied()
-        .chain(
-            (0..churn as u64).map(|index| (plan.connections + core) as u64 + index * settings.cores as u64),
-        )
+        .chain((plan.connections + core..).step_by(settings.cores).take(churn))
         .enumerate()
-        .map(|(index, number)| Link::new(index, number, number as usize % settings.hosts.list.len()))
+        .map(|(index, number)| Link::new(index, number as u64, number % settings.hosts.list.len()))
         .collect();
     if core == 0
         && let Some(first) = links.first_mut()
@@ -334,7 +318,7 @@ fn engine(
     Engine::new(clock, settings.hosts.clone(), settings.timeout_ms, links, traffic)
 }
 
-/// Puts the cores' seconds together and looks at the clocks at both ends of the counted part.
+/// Merges the cores' intervals into the timeline, and reads the CPU times at both ends of the measured part.
 pub(crate) fn collect(
     settings: &Settings,
     clock: Clock,
@@ -342,35 +326,39 @@ pub(crate) fn collect(
     received: &Receiver<Interval>,
     watcher: &mut dyn Watcher,
 ) -> anyhow::Result<(Timeline, Spent)> {
-    // The measured part begins with a whole second: what is less than one of the warm-up comes first.
+    // The measured part begins with a whole second, so the warm-up's first second may be short.
     let first_counted = settings.phases.warmup.div_ceil(SECOND);
     let end = first_counted + settings.phases.duration.div_ceil(SECOND);
     let mut timeline = Timeline::new(first_counted);
     let mut open: BTreeMap<u64, timeline::Second> = BTreeMap::new();
-    // The next second of each core: what all of them have left behind is complete, also if one has skipped it.
+    // The next second that each core will send. A second is complete when all cores are past it.
     let mut next_of_core = vec![0; settings.cores];
-    let mut started: Option<(Nanos, Nanos, Option<Usage>)> = None;
+    let mut started: Option<Clocks> = None;
     let mut spent = None;
-    // For a run that is over before this thread comes to look: the last look before its begin.
+    // The last reading before the measured part. It is used if the run ends before this thread wakes again.
     let mut before = None;
-    let look = || (clock.now(), process::own_cpu(), process::usage_of_all(&settings.pids).ok().flatten());
+    let read_clocks = || Clocks {
+        wall: clock.now(),
+        client_cpu: process::own_cpu(),
+        server: process::usage_of_all(&settings.pids).ok().flatten(),
+    };
     loop {
         let begin = shared.begin.load(Ordering::Acquire);
         let from = begin.saturating_add(settings.phases.warmup);
         let until = from.saturating_add(settings.phases.duration);
         let now = clock.now();
         if started.is_none() && now >= from {
-            started = Some(look());
+            started = Some(read_clocks());
         } else if started.is_none() {
-            before = Some(look());
+            before = Some(read_clocks());
         }
         if let (Some(start), None) = (&started, &spent)
             && (now >= until || shared.stop.load(Ordering::Relaxed))
         {
-            spent = Some(between(start, &look()));
+            spent = Some(between(start, &read_clocks()));
         }
         let next = if started.is_none() { from } else { until };
-        let wait = next.saturating_sub(now).clamp(1_000_000, SECOND / 20);
+        let wait = next.saturating_sub(now).clamp(MILLISECOND, SECOND / 20);
         match received.recv_timeout(Duration::from_nanos(wait)) {
             Ok(interval) => {
                 let warmup = interval.index < first_counted;
@@ -402,26 +390,31 @@ pub(crate) fn collect(
     for second in open.into_values() {
         timeline.push(&second)?;
     }
-    // The cores may have been done before this thread came to look.
-    let spent = spent.or_else(|| started.or(before).as_ref().map(|start| between(start, &look())));
+    // The cores may have finished before this thread read the clocks at the end.
+    let spent = spent.or_else(|| started.or(before).as_ref().map(|start| between(start, &read_clocks())));
     Ok((timeline, spent.unwrap_or_default()))
 }
 
-fn between(start: &(Nanos, Nanos, Option<Usage>), end: &(Nanos, Nanos, Option<Usage>)) -> Spent {
+struct Clocks {
+    wall: Nanos,
+    client_cpu: Nanos,
+    server: Option<Usage>,
+}
+
+fn between(start: &Clocks, end: &Clocks) -> Spent {
     Spent {
-        client_cpu: end.1 - start.1,
-        server_cpu: start.2.zip(end.2).map(|(start, end)| end.cpu.saturating_sub(start.cpu)),
-        server_resident_bytes: end.2.map(|usage| usage.resident_bytes),
-        elapsed: end.0 - start.0,
+        client_cpu: end.client_cpu - start.client_cpu,
+        server_cpu: start.server.zip(end.server).map(|(start, end)| end.cpu.saturating_sub(start.cpu)),
+        server_resident_bytes: end.server.map(|usage| usage.resident_bytes),
+        elapsed: end.wall - start.wall,
     }
 }
 
 fn read_back(settings: &Settings, mut witness: Witness) -> anyhow::Result<Findings> {
     let plan = &settings.plan;
     let mut client = connect_any(&settings.hosts, settings.timeout_ms)?;
-    let values = Expectation::new(plan.seed, settings.cores, plan.values.most);
     witness
-        .read_back(&mut client, &plan.root, &plan.keys, &values)
+        .read_back(&mut client, &plan.root, &plan.keys)
         .context("the connection was lost while reading back")?;
     client.close();
     Ok(witness.findings)

@@ -1,4 +1,4 @@
-//! Loads by name: published mixes, and what people use ZooKeeper for.
+//! `loadgen scenario`: named loads, which reproduce published benchmarks and common uses of ZooKeeper.
 
 use crate::{
     args::{CONNECTIONS_LIMIT, ScenarioArgs},
@@ -21,19 +21,18 @@ mod stage;
 pub(crate) mod storm;
 
 pub use outcome::ScenarioOutcome;
-use stage::{Stage, plain_run};
+use stage::{ScenarioRun, plain_run};
 
-/// Wanted by every session that is not to expire.
+/// The timeout of the sessions that must not expire.
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 
-/// What a scenario does.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     /// Plain runs, one after the other: a label and the arguments of `loadgen`.
     Runs(&'static [(&'static str, &'static str)]),
     /// Sessions watch one node.
     FanOut(Watched, Rereads),
-    /// Contenders: how many share one lock; 0 means all of them.
+    /// Sessions compete for locks. So many share one lock; 0 means that all do.
     Recipe(usize),
     /// All sessions are cut and come back.
     ReconnectStorm,
@@ -44,9 +43,9 @@ enum Kind {
 /// A scenario.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
-    /// What to type.
+    /// The name on the command line.
     pub name: &'static str,
-    /// What it reproduces.
+    /// The description in the list of scenarios.
     pub about: &'static str,
     /// Sessions if the user names no number; 0 if the runs have fixed numbers.
     sessions: usize,
@@ -78,7 +77,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "fan-out",
         about: "Events alone: a node that every session watches is set; when all have the event, they watch again",
         sessions: 1000,
-        kind: Kind::FanOut(Watched::Data, Rereads::BehindLastEvent),
+        kind: Kind::FanOut(Watched::Data, Rereads::AfterLastEvent),
     },
     Scenario {
         name: "service-discovery",
@@ -232,9 +231,6 @@ impl Scenario {
 }
 
 /// The scenario of this name.
-///
-/// # Errors
-/// With all the names if there is none.
 pub fn find(name: &str) -> anyhow::Result<&'static Scenario> {
     SCENARIOS.iter().find(|scenario| scenario.name == name).ok_or_else(|| {
         let names: Vec<&str> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
@@ -251,10 +247,7 @@ fn with_znodes(line: &str, count: u64) -> String {
     format!("{} --znodes {count}", words.join(" "))
 }
 
-/// Runs one.
-///
-/// # Errors
-/// If the servers cannot be reached or prepared.
+/// Runs a scenario.
 pub fn run(
     scenario: &'static Scenario,
     arguments: &ScenarioArgs,
@@ -269,8 +262,8 @@ pub fn run(
     {
         bail!("--sessions must be between 1 and {CONNECTIONS_LIMIT}");
     }
-    let named = if matches!(scenario.kind, Kind::Runs(_)) { 0 } else { sessions };
-    let mut outcome = ScenarioOutcome::new(scenario.name, scenario.about, named);
+    let reported_sessions = if matches!(scenario.kind, Kind::Runs(_)) { 0 } else { sessions };
+    let mut outcome = ScenarioOutcome::new(scenario.name, scenario.about, reported_sessions);
     if let Kind::Runs(runs) = scenario.kind {
         for (label, line) in runs {
             if stop.load(Ordering::Relaxed) {
@@ -281,7 +274,7 @@ pub fn run(
             watcher.step(&format!("{label}: loadgen {line}"));
             outcome.run(label, plain_run(line, arguments, stop, watcher)?);
         }
-        outcome.interrupted(stop.load(Ordering::Relaxed));
+        outcome.interrupted = stop.load(Ordering::Relaxed);
         return Ok(outcome);
     }
     if sessions < 2 {
@@ -293,16 +286,17 @@ pub fn run(
     layout::own(&mut client, &root)?;
     let nodes = format!("{root}/nodes");
     client.ensure_node(&nodes)?;
-    let stage = Stage { hosts, claim: root.clone(), root: nodes, sessions, arguments, stop };
+    let scenario_run =
+        ScenarioRun { hosts, claimed_root: root.clone(), root: nodes, sessions, arguments, stop };
     let done = match scenario.kind {
-        Kind::FanOut(watched, rereads) => stage.fan_out(watched, rereads, &mut outcome),
-        Kind::Recipe(contenders) => stage.recipe(contenders, &mut client, &mut outcome),
-        Kind::ReconnectStorm => stage.reconnect(&mut outcome),
-        Kind::ExpiryStorm => stage.expiry(&mut outcome, watcher),
+        Kind::FanOut(watched, rereads) => scenario_run.fan_out(watched, rereads, &mut outcome),
+        Kind::Recipe(contenders) => scenario_run.recipe(contenders, &mut client, &mut outcome),
+        Kind::ReconnectStorm => scenario_run.reconnect(&mut outcome),
+        Kind::ExpiryStorm => scenario_run.expiry(&mut outcome, watcher),
         Kind::Runs(_) => Ok(()),
     };
-    // Its nodes go also if it could not be done, or was ended early.
-    let removed = run::connect_any(&stage.hosts, SESSION_TIMEOUT_MS).and_then(|mut client| {
+    // Delete the znodes also if the scenario has failed or was interrupted.
+    let removed = run::connect_any(&scenario_run.hosts, SESSION_TIMEOUT_MS).and_then(|mut client| {
         layout::remove(&mut client, &root)?;
         client.close();
         Ok(())
@@ -311,14 +305,14 @@ pub fn run(
     if let Err(error) = removed {
         outcome.fail([format!("the nodes of the scenario are left on the server: {error:#}")]);
     }
-    outcome.interrupted(stop.load(Ordering::Relaxed));
+    outcome.interrupted = stop.load(Ordering::Relaxed);
     Ok(outcome)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::CommandLine;
+    use crate::args::Invocation;
     use clap::Parser;
 
     /// A preset that does not parse would be found by a user.
@@ -328,7 +322,7 @@ mod tests {
             if let Kind::Runs(runs) = scenario.kind {
                 for (label, line) in runs {
                     let words = std::iter::once("loadgen").chain(line.split(' '));
-                    let parsed = CommandLine::try_parse_from(words);
+                    let parsed = Invocation::try_parse_from(words);
                     let settings = parsed.unwrap_or_else(|error| panic!("{label}: {error}")).run.settings();
                     settings.unwrap_or_else(|error| panic!("{label}: {error}"));
                 }

@@ -1,6 +1,6 @@
-//! What people write on a command line: `50k/s`, `30s`, `100..1k`. Each parser says what to write instead.
+//! Parses and prints quantities such as `50k/s`, `30s` and `100..1k`. Each parse error shows a valid example.
 
-use crate::measure::clock::{Nanos, SECOND, nanos};
+use crate::measure::clock::Nanos;
 use std::time::Duration;
 
 /// Splits `12.5abc` into the number and the rest.
@@ -10,7 +10,7 @@ fn split_number(text: &str) -> Option<(f64, &str)> {
     number.is_finite().then_some((number, &text[end..]))
 }
 
-fn thousands(suffix: &str) -> Option<f64> {
+fn multiplier(suffix: &str) -> Option<f64> {
     Some(match suffix {
         "" => 1.0,
         "k" | "K" => 1e3,
@@ -25,7 +25,7 @@ pub(crate) fn rate(text: &str) -> Result<f64, String> {
         format!("`{text}` is not a rate; write a number, k or M if you like, and /s, such as 50k/s or 1.5M/s")
     };
     let (number, suffix) = split_number(text).ok_or_else(wrong)?;
-    let factor = thousands(suffix.strip_suffix("/s").unwrap_or(suffix)).ok_or_else(wrong)?;
+    let factor = multiplier(suffix.strip_suffix("/s").unwrap_or(suffix)).ok_or_else(wrong)?;
     let rate = number * factor;
     if !(0.001..=1e8).contains(&rate) {
         return Err(format!("`{text}` is out of range; a rate lies between 0.001/s and 100M/s"));
@@ -52,14 +52,14 @@ pub fn count(text: &str) -> Result<u64, String> {
     let wrong =
         || format!("`{text}` is not a count; write a whole number, k or M if you like, such as 1000 or 1M");
     let (number, suffix) = split_number(text).ok_or_else(wrong)?;
-    let value = number * thousands(suffix).ok_or_else(wrong)?;
+    let value = number * multiplier(suffix).ok_or_else(wrong)?;
     if value.fract() != 0.0 || value > 1e12 {
         return Err(wrong());
     }
     Ok(value as u64)
 }
 
-/// Where random numbers start: any number of 64 bits.
+/// A random seed of 64 bits.
 pub fn seed(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("`{text}` is not a seed; write a whole number from 0 to {}", u64::MAX))
 }
@@ -74,13 +74,13 @@ pub struct ByteRange {
 }
 
 impl ByteRange {
-    /// A size out of the range, each as likely as any other.
+    /// Chooses a size in the range, uniformly.
     pub fn choose(self, random: &mut fastrand::Rng) -> usize {
         if self.least == self.most { self.most } else { random.usize(self.least..=self.most) }
     }
 }
 
-/// Largest value that may be asked for: what `jute.maxbuffer` lets through by default, less room for the request.
+/// The largest value size: the default `jute.maxbuffer`, less room for the rest of the request.
 pub(crate) const VALUE_BYTES_LIMIT: usize = 1_000_000;
 
 /// A size such as `100` or `1k`, or a range such as `100..1k`.
@@ -133,16 +133,6 @@ pub fn show_count(value: u64) -> String {
     shown
 }
 
-/// Nanoseconds to seconds.
-pub fn seconds(value: Nanos) -> f64 {
-    value as f64 / SECOND as f64
-}
-
-/// A parsed duration in nanoseconds.
-pub(crate) fn duration_nanos(duration: Duration) -> Nanos {
-    nanos(duration)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -169,7 +159,7 @@ mod tests {
         assert!(seed("-1").unwrap_err().contains("from 0 to"));
     }
 
-    /// A range whose ends never come would measure another load than it says.
+    /// Danger: the ends of the range are never chosen, so the load differs from its description.
     #[test]
     fn sizes_cover_the_whole_range_evenly() {
         let mut random = fastrand::Rng::with_seed(3);

@@ -7,7 +7,7 @@ mod replays;
 use clap::Parser;
 use fake::{Fake, Manner};
 use loadgen::{
-    args::{Command, CommandLine},
+    args::{Command, Invocation},
     measure::timeline::Second,
     output::{compare, page::page, report::Report},
     run::{self, Watcher},
@@ -69,7 +69,7 @@ fn load_with(
     stop: Arc<AtomicBool>,
 ) -> anyhow::Result<Report> {
     let words = ["loadgen", "--hosts", hosts, "--seed", "7"].into_iter().chain(line.split(' '));
-    let settings = CommandLine::try_parse_from(words).unwrap().run.settings()?;
+    let settings = Invocation::try_parse_from(words).unwrap().run.settings()?;
     let outcome = run::run(&settings, stop, calls)?;
     let report = Report::new(&settings, &outcome);
     assert!(report.client_cpu_ns_per_operation > 0.0 || report.total.succeeded == 0, "work costs CPU time");
@@ -243,7 +243,7 @@ fn missing_events_are_reported_and_do_not_block() {
 
 fn scenario_with(line: &str, hosts: &str) -> scenario::ScenarioOutcome {
     let words = ["loadgen", "scenario", "--hosts", hosts, "--seed", "7"].into_iter().chain(line.split(' '));
-    let Some(Command::Scenario(arguments)) = CommandLine::try_parse_from(words).unwrap().command else {
+    let Some(Command::Scenario(arguments)) = Invocation::try_parse_from(words).unwrap().command else {
         panic!("a scenario");
     };
     let named = scenario::find(arguments.name.as_deref().unwrap()).unwrap();
@@ -504,7 +504,7 @@ fn load_claimed_elsewhere(line: &str, hosts: &str) -> anyhow::Result<()> {
         scenario::recipe::Recipe,
         workload::claim::Claim,
     };
-    let settings = CommandLine::try_parse_from(["loadgen"].into_iter().chain(line.split(' '))).unwrap();
+    let settings = Invocation::try_parse_from(["loadgen"].into_iter().chain(line.split(' '))).unwrap();
     let plan = settings.run.settings()?.plan;
     let mut link = Link::new(0, 0, 0);
     link.claim = Some(Claim::of(&plan.root));
@@ -530,11 +530,11 @@ fn wrong_arguments_are_refused_before_the_load() {
         ("find-max --p99 5ms --from 2k/s --most 1k/s", "--from is not above --most"),
     ] {
         let words = ["loadgen"].into_iter().chain(line.split(' ')).chain(["--hosts", &fake.address]);
-        let line = CommandLine::try_parse_from(words).unwrap();
-        let refused = loadgen::command::execute(line).unwrap_err().to_string();
+        let line = Invocation::try_parse_from(words).unwrap();
+        let refused = loadgen::command::invoke(line).unwrap_err().to_string();
         assert!(refused.contains(hint), "{refused}");
     }
-    let seed = CommandLine::try_parse_from(["loadgen", "--seed", "-1"]).unwrap_err().to_string();
+    let seed = Invocation::try_parse_from(["loadgen", "--seed", "-1"]).unwrap_err().to_string();
     assert!(seed.contains("`-1` is not a seed"), "{seed}");
 }
 

@@ -1,4 +1,4 @@
-//! How a secured server is reached: TLS with a certificate, and a SASL login on each connection.
+//! Connects to secured servers: TLS with a client certificate, and a SASL login on each connection.
 
 use crate::connection::transport::Transport;
 use anyhow::{Context, bail, ensure};
@@ -18,7 +18,7 @@ use std::{
 use zkfast_client::{ClientOptions, ConnectionError, SaslLogin, SessionOptions};
 use zkfast_sasl::{Audience, Initiator, Jaas};
 
-/// The options for it. None takes a password, which would stand in the list of processes.
+/// The options for TLS and SASL. None takes a password, which would be visible in the process list.
 #[derive(Clone, Debug, Default, Args)]
 pub struct AccessArgs {
     /// Speak TLS; --hosts then names the secure ports
@@ -47,11 +47,11 @@ pub struct AccessArgs {
     pub sasl_service: Option<String>,
 }
 
-/// What each connection to one server begins with; by default nothing.
+/// The TLS and SASL settings for one server. By default both are off.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     tls: Option<TlsAccess>,
-    /// As whom, and to which principal.
+    /// The client's login, and the server's principal.
     sasl: Option<(Initiator, String)>,
 }
 
@@ -63,10 +63,7 @@ struct TlsAccess {
 }
 
 impl AccessArgs {
-    /// Reads the files. `host` is a name or an address, without a port.
-    ///
-    /// # Errors
-    /// That name the option, the file and what it should hold.
+    /// Reads the files that the options name. `host` is a name or an address, without a port.
     pub(crate) fn access(&self, host: &str) -> anyhow::Result<Access> {
         let mut access = Access::default();
         if let Some(authorities) = &self.tls_ca {
@@ -74,11 +71,8 @@ impl AccessArgs {
             let name = ServerName::try_from(name.to_owned()).with_context(|| {
                 format!("no certificate can be for `{name}`; give its host name with --tls-name")
             })?;
-            access.tls = Some(TlsAccess {
-                config: self.tls_config(authorities)?.into(),
-                name,
-                record_per_message: false,
-            });
+            let config = self.tls_config(authorities)?.into();
+            access.tls = Some(TlsAccess { config, name, record_per_message: false });
         }
         if let Some(file) = &self.jaas {
             let initiator = self.initiator(file).with_context(|| format!("--jaas {}", file.display()))?;
@@ -93,12 +87,10 @@ impl AccessArgs {
         for certificate in certificates("--tls-ca", authorities)? {
             roots.add(certificate).with_context(|| format!("--tls-ca {}", authorities.display()))?;
         }
-        #[expect(
-            deprecated,
-            reason = "of the providers the one that a C compiler alone builds, as the server's"
-        )]
+        #[expect(deprecated, reason = "as in the server: ring needs only a C compiler to build")]
         let mut provider = rustls::crypto::ring::default_provider();
-        // The first is the one that is used. Java and OpenSSL offer X25519; P-384 would cost the server far more.
+        // The handshake uses the first group. Java and OpenSSL offer X25519; P-384 would cost the server far
+        // more.
         provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
         let builder = ClientConfig::builder_with_provider(provider.into())
             .with_safe_default_protocol_versions()?
@@ -108,7 +100,7 @@ impl AccessArgs {
             Some(file) => {
                 let chain = certificates("--tls-cert", file)?;
                 let key_file = self.tls_key.as_ref().unwrap_or(file);
-                // Not what the reader says: it quotes lines of the file.
+                // The parser's error is dropped, because it quotes lines of the key file.
                 let key = PrivateKeyDer::from_pem_file(key_file).ok();
                 let key =
                     key.and_then(|key| builder.crypto_provider().key_provider.load_private_key(key).ok());
@@ -119,7 +111,8 @@ impl AccessArgs {
                     )
                 })?;
                 let own = CertifiedKey::new(chain, key);
-                // Of a certificate of version 1 rustls cannot tell, and servers take those.
+                // Fail only on a proven mismatch. rustls cannot check an X.509 v1 certificate, and servers
+                // accept those.
                 if own.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
                     bail!(
                         "the key in {} is not that of --tls-cert; name its own with --tls-key",
@@ -129,7 +122,7 @@ impl AccessArgs {
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)))
             }
         };
-        // Each connection stands for a client of its own.
+        // Each connection simulates a separate client, so it needs a full handshake.
         config.resumption = Resumption::disabled();
         Ok(config)
     }
@@ -174,12 +167,12 @@ impl Access {
         Ok(Transport::new(socket, self.tls()?, self.tls.as_ref().is_some_and(|tls| tls.record_per_message)))
     }
 
-    /// TLS for one connection, if it is spoken.
+    /// The TLS state for a new connection, if TLS is on.
     pub(crate) fn tls(&self) -> Result<Option<ClientConnection>, rustls::Error> {
         self.tls.clone().map(|tls| ClientConnection::new(tls.config, tls.name)).transpose()
     }
 
-    /// The login of one connection and its first token, if there is to be one.
+    /// The SASL state for a new connection and its first token, if SASL is on.
     pub(crate) fn login(&self) -> Result<Option<(SaslLogin, Vec<u8>)>, ConnectionError> {
         self.sasl.as_ref().map(|(initiator, service)| SaslLogin::begin(initiator, service)).transpose()
     }
@@ -191,12 +184,11 @@ impl Access {
         ClientOptions { session, tls, tls_name, sasl, sasl_service, ..ClientOptions::default() }
     }
 
-    /// For a report: of `TLS`, `DIGEST-MD5` and `Kerberos` those that are spoken.
+    /// The mechanisms in use, for the report: `TLS`, and `DIGEST-MD5` or `Kerberos`.
     pub fn names(&self) -> Vec<String> {
-        let sasl = self
-            .sasl
-            .iter()
-            .map(|(initiator, _)| if initiator.is_kerberos() { "Kerberos" } else { "DIGEST-MD5" });
+        let mechanism =
+            |initiator: &Initiator| if initiator.is_kerberos() { "Kerberos" } else { "DIGEST-MD5" };
+        let sasl = self.sasl.iter().map(|(initiator, _)| mechanism(initiator));
         self.tls.iter().map(|_| "TLS").chain(sasl).map(str::to_owned).collect()
     }
 }

@@ -1,51 +1,48 @@
-//! A blocking client for what happens before and after a run: probing a server, laying out nodes, reading its facts.
+//! A blocking client for the work before and after a run: probing a server, and creating, reading and
+//! deleting znodes.
 
 use crate::{
     connection::hosts::Host,
-    workload::operation::{Mode, put_create, put_delete, put_read},
+    workload::operation::{Mode, literal, put_create, put_delete, put_read},
 };
 use anyhow::{anyhow, bail};
 use std::{collections::VecDeque, io, net::TcpStream, time::Duration};
 use zkfast_client::{ClientError, ConnectionError, PendingReply, SessionOptions, four_letter_command_over};
 use zkfast_wire::{ErrorCode, OpCode, RequestHeader, Stat, frame, handshake::ConnectResponse, jute::Decoder};
 
-/// Largest request that a server takes unless it was told otherwise: jute.maxbuffer.
+/// The default `jute.maxbuffer`: the largest request that a server accepts.
 pub(crate) const REQUEST_BYTES_USUAL: usize = 0xF_FFFF;
+/// Continues a message about a request above [`REQUEST_BYTES_USUAL`].
+pub(crate) const TOO_LARGE: &str = "and a server refuses those above its jute.maxbuffer, which is 1 MiB unless it was raised: raise it there, or use \
+     smaller values (--value, --multi-parts)";
 /// How long a server may take to answer a request before it counts as dead.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How long it may take to accept and to answer the handshake.
+/// The timeout for the TCP connection and for the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for a four-letter command: its answer is worth a line in a report, not a wait.
+/// The timeout of a four-letter command. It is short, because the reply only adds a line to the report.
 const WORD_TIMEOUT: Duration = Duration::from_secs(2);
-/// What to write instead of a port that is not one for clients.
+/// The hint for a user who has named a port that is not the client port.
 const RIGHT_PORT: &str = "give the client port without TLS with --hosts host:port (clientPort in zoo.cfg, usually 2181), or the \
      secure one with --tls";
 
-/// A session that does one thing after the other (or several in one go, see [`Client::pipeline`]).
+/// A session with blocking requests. [`Client::pipeline`] sends many at once.
 #[derive(Debug)]
 pub struct Client {
     session: zkfast_client::Client,
     name: String,
-    /// Size of the largest request so far in bytes.
-    largest: usize,
-    /// What the server negotiated.
-    pub(crate) welcome: ConnectResponse,
+    largest_request_bytes: usize,
+    /// The session's id and timeout, from the handshake.
+    pub(crate) granted: ConnectResponse,
 }
 
 impl Client {
-    /// Connects and opens a session.
-    ///
-    /// # Errors
-    /// That say what to do where nobody listens, nobody answers, or somebody answers who is not a ZooKeeper server.
+    /// Connects and opens a session. An error names the likely cause and its fix.
     pub fn connect(host: &Host, timeout_ms: i32) -> anyhow::Result<Self> {
         Self::connect_within(host, timeout_ms, HANDSHAKE_TIMEOUT)
     }
 
-    /// The same for a server that is being started, which may accept and never answer: waits for each step of the
-    /// handshake no longer than `timeout`.
-    ///
-    /// # Errors
-    /// As [`Client::connect`].
+    /// Like [`Client::connect`], with `timeout` for each step of the handshake. A server that is starting may
+    /// accept a connection and never reply.
     pub fn connect_within(host: &Host, timeout_ms: i32, timeout: Duration) -> anyhow::Result<Self> {
         let name = &host.name;
         let stream =
@@ -67,7 +64,7 @@ impl Client {
         let is_secure = options.tls.is_some();
         let session = zkfast_client::Client::over(stream, name, options)
             .map_err(|error| no_session(name, is_secure, error))?;
-        Ok(Self { welcome: *session.granted(), session, name: name.clone(), largest: 0 })
+        Ok(Self { granted: *session.granted(), session, name: name.clone(), largest_request_bytes: 0 })
     }
 
     /// The newest zxid in the server's replies.
@@ -75,10 +72,8 @@ impl Client {
         self.session.last_zxid()
     }
 
-    /// Sends one request and waits for its reply.
-    ///
-    /// # Errors
-    /// If the connection is lost, or closed for lack of a login; another error code of the server is not an error here.
+    /// Sends one request and returns the code and body of its reply. Fails only if the connection is lost, or
+    /// the server requires a login.
     pub fn call(
         &mut self,
         op: OpCode,
@@ -92,38 +87,32 @@ impl Client {
         Ok((code, body))
     }
 
-    /// Sends `count` requests, at most 1,000 ahead of their replies, and hands each reply to `each`.
-    ///
-    /// # Errors
-    /// If the connection is lost.
-    pub fn pipeline(
+    /// Sends a request for each item, at most 1,000 ahead of their replies, and passes each reply to `each`.
+    pub fn pipeline<T: Copy>(
         &mut self,
-        count: u64,
+        items: impl IntoIterator<Item = T>,
         op: OpCode,
-        mut body: impl FnMut(u64, &mut Vec<u8>),
-        mut each: impl FnMut(u64, ErrorCode, &[u8]),
+        mut body: impl FnMut(T, &mut Vec<u8>),
+        mut each: impl FnMut(T, ErrorCode, &[u8]),
     ) -> anyhow::Result<()> {
-        const BATCH: u64 = 500;
-        let (mut in_flight, mut sent) = (VecDeque::new(), 0);
-        for index in 0..count {
-            while index % BATCH == 0 && sent < count.min(index + 2 * BATCH) {
-                in_flight.push_back(self.submit(op, |out| body(sent, out)));
-                sent += 1;
+        const BATCH: usize = 500;
+        let (mut items, mut in_flight) = (items.into_iter().fuse(), VecDeque::new());
+        loop {
+            if in_flight.len() <= BATCH {
+                for item in items.by_ref().take(2 * BATCH - in_flight.len()) {
+                    in_flight.push_back((item, self.submit(op, |out| body(item, out))));
+                }
             }
-            let (code, body) = self.wait(op, in_flight.pop_front().expect("sent before it is awaited"))?;
-            each(index, code, &body);
+            let Some((item, pending)) = in_flight.pop_front() else { return Ok(()) };
+            let (code, body) = self.wait(op, pending)?;
+            each(item, code, &body);
         }
-        Ok(())
     }
 
     /// Creates a persistent node; one that exists already is fine.
-    ///
-    /// # Errors
-    /// If the server refuses for another reason.
     pub fn ensure_node(&mut self, path: &str) -> anyhow::Result<()> {
-        let (code, _) = self.call(OpCode::Create, |out| {
-            put_create(out, |out| out.extend_from_slice(path.as_bytes()), b"", Mode::Persistent)
-        })?;
+        let (code, _) =
+            self.call(OpCode::Create, |out| put_create(out, literal(path), b"", Mode::Persistent))?;
         match code {
             ErrorCode::OK | ErrorCode::NODE_EXISTS => Ok(()),
             code => bail!("the server refuses to create {path}: {code}"),
@@ -131,13 +120,8 @@ impl Client {
     }
 
     /// Names of the children; `None` if the node does not exist.
-    ///
-    /// # Errors
-    /// If the connection is lost or the reply does not decode.
     pub fn children(&mut self, path: &str) -> anyhow::Result<Option<Vec<String>>> {
-        let (code, body) = self.call(OpCode::GetChildren, |out| {
-            put_read(out, |out| out.extend_from_slice(path.as_bytes()), false);
-        })?;
+        let (code, body) = self.call(OpCode::GetChildren, |out| put_read(out, literal(path), false))?;
         match code {
             ErrorCode::OK => {
                 let names = Decoder::new(&body).texts("GetChildrenResponse.children")?;
@@ -149,13 +133,8 @@ impl Client {
     }
 
     /// Data and stat of a node; `None` if it does not exist.
-    ///
-    /// # Errors
-    /// If the connection is lost or the reply does not decode.
     pub fn get(&mut self, path: &str) -> anyhow::Result<Option<(Vec<u8>, Stat)>> {
-        let (code, body) = self.call(OpCode::GetData, |out| {
-            put_read(out, |out| out.extend_from_slice(path.as_bytes()), false);
-        })?;
+        let (code, body) = self.call(OpCode::GetData, |out| put_read(out, literal(path), false))?;
         match code {
             ErrorCode::OK => {
                 let mut decoder = Decoder::new(&body);
@@ -167,29 +146,22 @@ impl Client {
         }
     }
 
-    /// Deletes a node and all beneath it, deepest first. Returns how many went.
-    ///
-    /// # Errors
-    /// If the connection is lost or a node cannot be deleted.
-    pub fn delete_tree(&mut self, root: &str) -> anyhow::Result<u64> {
+    /// Deletes a znode and its descendants, deepest first.
+    pub fn delete_tree(&mut self, root: &str) -> anyhow::Result<()> {
         let mut found: Vec<String> = vec![root.to_owned()];
         let mut level = 0..1;
         while !level.is_empty() {
             let (mut below, mut broken) = (Vec::new(), None);
             self.pipeline(
-                level.len() as u64,
+                &found[level],
                 OpCode::GetChildren,
-                |index, out| {
-                    let path = &found[level.start + index as usize];
-                    put_read(out, |out| out.extend_from_slice(path.as_bytes()), false);
-                },
-                |index, code, body| match (code, Decoder::new(body).texts("GetChildrenResponse.children")) {
+                |path, out| put_read(out, literal(path), false),
+                |parent, code, body| match (code, Decoder::new(body).texts("GetChildrenResponse.children")) {
                     (ErrorCode::OK, Ok(names)) => {
-                        let parent = &found[level.start + index as usize];
-                        below.extend(names.iter().map(|name| format!("{parent}/{name}")));
+                        below.extend(names.iter().map(|name| format!("{parent}/{name}")))
                     }
                     (ErrorCode::OK, Err(error)) => broken = Some(error),
-                    // Gone meanwhile, such as an ephemeral: nothing to delete.
+                    // The znode is already gone, for example because it was ephemeral.
                     _ => {}
                 },
             )?;
@@ -199,24 +171,17 @@ impl Client {
             level = found.len()..found.len() + below.len();
             found.append(&mut below);
         }
-        found.reverse();
         let mut refused = None;
-        let mut gone = 0;
-        let paths = &found;
         self.pipeline(
-            found.len() as u64,
+            found.iter().rev(),
             OpCode::Delete,
-            |index, out| put_delete(out, |out| out.extend_from_slice(paths[index as usize].as_bytes())),
-            |index, code, _| match code {
-                ErrorCode::OK => gone += 1,
-                ErrorCode::NO_NODE => {}
-                code => refused = Some((index, code)),
+            |path, out| put_delete(out, literal(path)),
+            |path, code, _| match code {
+                ErrorCode::OK | ErrorCode::NO_NODE => {}
+                code => refused = Some((path, code)),
             },
         )?;
-        match refused {
-            Some((index, code)) => bail!("cannot delete {}: {code}", found[index as usize]),
-            None => Ok(gone),
-        }
+        refused.map_or(Ok(()), |(path, code)| bail!("cannot delete {path}: {code}"))
     }
 
     /// Ends the session, so that the server need not expire it.
@@ -228,8 +193,9 @@ impl Client {
         self.session.submit_raw(op, |out| {
             let before = out.len();
             body(out);
-            self.largest =
-                self.largest.max(frame::LENGTH_BYTES + RequestHeader::ENCODED_BYTES + out.len() - before);
+            self.largest_request_bytes = self
+                .largest_request_bytes
+                .max(frame::LENGTH_BYTES + RequestHeader::ENCODED_BYTES + out.len() - before);
         })
     }
 
@@ -238,7 +204,7 @@ impl Client {
         Ok((reply.code, reply.body))
     }
 
-    /// Which server it was, and what was asked of it.
+    /// An error that names the server and the failed request.
     fn explain(&self, op: OpCode, error: &ClientError) -> anyhow::Error {
         let name = &self.name;
         let lost = match error {
@@ -255,15 +221,15 @@ impl Client {
             }
             _ => format!("the connection to {name} was lost with a request ({op:?}) in flight: {error}"),
         };
-        if self.largest > REQUEST_BYTES_USUAL {
-            let bytes = self.largest;
-            return anyhow!("{lost}; a request was {bytes} bytes long, {}", too_large());
+        if self.largest_request_bytes > REQUEST_BYTES_USUAL {
+            let bytes = self.largest_request_bytes;
+            return anyhow!("{lost}; a request was {bytes} bytes long, {TOO_LARGE}");
         }
         anyhow!(lost)
     }
 }
 
-/// What a failed handshake means, and what to do.
+/// An error that explains a failed handshake, with a hint.
 fn no_session(name: &str, is_secure: bool, error: ConnectionError) -> anyhow::Error {
     match error {
         ConnectionError::SessionExpired => anyhow!("{name} refused to open a session"),
@@ -291,16 +257,7 @@ fn no_session(name: &str, is_secure: bool, error: ConnectionError) -> anyhow::Er
     }
 }
 
-/// What to say of requests above [`REQUEST_BYTES_USUAL`].
-pub(crate) fn too_large() -> &'static str {
-    "and a server refuses those above its jute.maxbuffer, which is 1 MiB unless it was raised: raise it there, or use \
-     smaller values (--value, --multi-parts)"
-}
-
-/// Sends a four-letter command and returns the answer, empty if the server says nothing.
-///
-/// # Errors
-/// If the server cannot be reached.
+/// Sends a four-letter command. The reply is empty if the server sends none.
 pub fn four_letter_word(host: &Host, word: &str) -> anyhow::Result<String> {
     let socket = TcpStream::connect_timeout(&host.address, WORD_TIMEOUT)?;
     Ok(four_letter_command_over(socket, host.access.tls()?, word, WORD_TIMEOUT, 4 << 20).unwrap_or_default())
@@ -316,7 +273,7 @@ mod tests {
     };
     use zkfast_wire::SessionId;
 
-    /// Danger: `unexpected end of file`, and nobody knows of what.
+    /// Danger: the error is only `unexpected end of file`, without the server or the request.
     #[test]
     fn connection_loss_error_names_server_and_request() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -326,12 +283,12 @@ mod tests {
             let mut chunk = [0; 1024];
             let _ = stream.read(&mut chunk).unwrap();
             let mut out = Vec::new();
-            let welcome = ConnectResponse {
+            let granted = ConnectResponse {
                 timeout_ms: 9_000,
                 session: SessionId(1),
                 ..ConnectResponse::refused(None)
             };
-            frame::write(&mut out, |out| welcome.encode(out));
+            frame::write(&mut out, |out| granted.encode(out));
             stream.write_all(&out).unwrap();
             let _ = stream.read(&mut chunk).unwrap();
         });
@@ -340,7 +297,7 @@ mod tests {
         let words = format!("{:#}", client.get("/a").unwrap_err());
         assert!(words.contains(&host.name) && words.contains("GetData"), "{words}");
         assert!(!words.contains("jute.maxbuffer"), "{words}");
-        client.largest = REQUEST_BYTES_USUAL + 1;
+        client.largest_request_bytes = REQUEST_BYTES_USUAL + 1;
         let words = client.explain(OpCode::SetData, &ClientError::Connection(ConnectionError::Closed));
         assert!(words.to_string().contains("jute.maxbuffer"), "{words}");
         server.join().unwrap();

@@ -1,14 +1,15 @@
-//! The loop of one core: sockets in, sockets out, and a load that decides what to send.
+//! The event loop of one sending thread (a *core*). It serves the sockets of the core's connections (its
+//! *links*), and calls a [`Load`], which decides what to send.
 //!
-//! One epoll set, one read buffer for all links, one `recv` and one `send` per link and wake-up however many requests
-//! they carry. Sends follow some receives together: then a server that sleeps is woken once for all of them. Plain epoll
-//! and not glommio, because the generator shares the machine with the server it measures:
-//! docs/internals/design-decisions.md, "Load generator", has the reasons.
+//! A core has one epoll set and one read buffer. A wake-up costs one `recv` and one `send` per link, however
+//! many requests they carry. The sends of several links are batched, so that a sleeping server is woken once
+//! for all of them. The loop uses plain epoll instead of glommio, because the generator shares the machine
+//! with the server that it measures. docs/internals/design-decisions.md, "Load generator", has the reasons.
 
 use crate::{
     connection::{
         hosts::Hosts,
-        link::{Link, Phase, Session},
+        link::{InFlight, Link, Phase, Session},
         reply::RawReply,
     },
     measure::clock::{Clock, MILLISECOND, Nanos, SECOND},
@@ -38,8 +39,8 @@ const SCAN_EVERY: Nanos = 100 * MILLISECOND;
 /// Shortest and longest wait before another try at a lost connection.
 const RETRY_MIN: Nanos = 50 * MILLISECOND;
 const RETRY_MAX: Nanos = 2 * SECOND;
-/// Links that may have received before what they answered with is sent. More would keep the first of them waiting, at
-/// about 1 us each.
+/// The most links whose new requests are collected before they are sent. Each further link would delay the
+/// first by about 1 us.
 const SENDS_TOGETHER: usize = 16;
 /// Below this a sleep costs more than it saves: poll without waiting.
 const SPIN_BELOW: Nanos = 3_000;
@@ -49,18 +50,18 @@ const SPIN_BELOW: Nanos = 3_000;
 pub enum Loss {
     /// The server closed it.
     Closed,
-    /// The operating system said so.
+    /// A socket call has failed.
     Io(io::ErrorKind),
-    /// What came was not the ZooKeeper protocol.
+    /// The server has violated the ZooKeeper protocol.
     Protocol(String),
-    /// The server does not know the session any more.
+    /// The session has expired.
     Expired,
     /// Nothing was received for two thirds of the session timeout.
     Silent,
 }
 
 impl Loss {
-    /// The name under which it is counted; one of few.
+    /// The name under which the report counts this loss.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Closed | Self::Io(_) => "connection lost",
@@ -70,7 +71,7 @@ impl Loss {
         }
     }
 
-    /// What is known of it.
+    /// The name, with the details of a protocol error.
     pub(crate) fn description(&self) -> Cow<'static, str> {
         match self {
             Self::Protocol(what) => format!("protocol error: {what}").into(),
@@ -79,15 +80,15 @@ impl Loss {
     }
 }
 
-/// What a load wants after a turn.
+/// When the engine must call [`Load::turn`] again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Turn {
-    /// To be called again at this time at the latest.
+    /// At this time, or earlier if a socket is ready.
     Until(Nanos),
-    /// To be called again at this time, and not to be woken before by what comes in: so many messages are on their way
-    /// that a wake-up for each of them would cost the server more than the message.
+    /// At this time, without waking for input before it. A load uses this while so many messages are due that
+    /// waking the generator for each would cost the server more than the message.
     Gather(Nanos),
-    /// Nothing more.
+    /// Never: the load has finished.
     Done,
 }
 
@@ -98,26 +99,20 @@ pub trait Load {
     /// A session is established on this link.
     fn ready(&mut self, link: &mut Link, now: Nanos);
     /// A request was answered. `link.session.last_zxid` is still that of the reply before.
-    fn reply(
-        &mut self,
-        link: &mut Link,
-        request: crate::connection::link::InFlight,
-        reply: &RawReply<'_>,
-        now: Nanos,
-    );
+    fn reply(&mut self, link: &mut Link, request: InFlight, reply: &RawReply<'_>, now: Nanos);
     /// A watch fired.
-    fn event(&mut self, link: &mut Link, zxid: Zxid, event: &WatcherEvent<'_>, now: Nanos);
-    /// The connection is gone; what was in flight is still listed. Set the phase to Idle to give the link up.
+    fn event(&mut self, _link: &mut Link, _zxid: Zxid, _event: &WatcherEvent<'_>, _now: Nanos) {}
+    /// The connection is lost. `link.in_flight` still has its unanswered requests. The engine reconnects
+    /// unless the load sets the phase to `Idle`.
     fn lost(&mut self, link: &mut Link, was_ready: bool, why: &Loss, now: Nanos);
 }
 
 /// The links of one core, and which of them have something to send.
 #[derive(Debug, Default)]
 pub struct Links {
-    /// All of them, by index.
-    pub all: Vec<Link>,
+    pub(crate) all: Vec<Link>,
     dirty: Vec<usize>,
-    wanted: VecDeque<usize>,
+    to_connect: VecDeque<usize>,
 }
 
 impl Links {
@@ -131,14 +126,14 @@ impl Links {
         link
     }
 
-    /// Asks for a connection; it is opened as soon as few enough others are being opened.
+    /// Requests a connection. It is opened when fewer than `connecting_limit` handshakes are in progress.
     pub fn connect(&mut self, index: usize) {
         assert_eq!(self.all[index].phase, Phase::Idle, "only an idle link can be connected");
         self.all[index].phase = Phase::Waiting { until: Nanos::MAX };
-        self.wanted.push_back(index);
+        self.to_connect.push_back(index);
     }
 
-    /// Asks for connections of those links in `range` that are idle.
+    /// Requests connections for the idle links in `range`.
     pub(crate) fn connect_idle(&mut self, range: RangeTo<usize>) {
         for index in 0..range.end {
             if self.all[index].phase == Phase::Idle {
@@ -147,7 +142,7 @@ impl Links {
         }
     }
 
-    /// Ends every session in an orderly way, and gives up the links that have none.
+    /// Closes every session, and stops the links that have none from reconnecting.
     pub fn close_all(&mut self, now: Nanos) {
         for index in 0..self.all.len() {
             if self.all[index].is_ready() {
@@ -163,7 +158,7 @@ impl Links {
         self.all.iter().all(|link| !link.is_ready())
     }
 
-    /// Drops a link's connection without a word; its session stays with it.
+    /// Drops a link's socket without closing its session, which the link can resume.
     pub fn cut(&mut self, index: usize) {
         let link = &mut self.all[index];
         assert!(link.is_ready(), "only an established connection can be cut");
@@ -172,9 +167,9 @@ impl Links {
     }
 }
 
-/// Waits for at most `wait`, and to its end if it `is_exact`: epoll counts whole milliseconds before Linux 5.11, poll
-/// nanoseconds. rustix has a feature for newer kernels; a server that is built beside the generator would get it too, and
-/// be another one than that which users build.
+/// Waits for events for at most `wait`. With `is_exact`, it waits in `poll`, which counts nanoseconds; epoll
+/// counts whole milliseconds before Linux 5.11. rustix has a feature for newer kernels, but Cargo would
+/// enable it for a server in the same build, which would then differ from the one that users build.
 fn wait_for_events(
     epoll: &OwnedFd,
     events: &mut Vec<epoll::Event>,
@@ -198,8 +193,7 @@ pub struct Engine<L> {
     hosts: Arc<Hosts>,
     timeout_ms: i32,
     links: Links,
-    /// What is run.
-    pub load: L,
+    load: L,
     buffer: Vec<u8>,
     connecting: usize,
     /// TCP handshakes under way at once.
@@ -209,9 +203,6 @@ pub struct Engine<L> {
 
 impl<L: Load> Engine<L> {
     /// An engine with `links`, all idle.
-    ///
-    /// # Errors
-    /// If the kernel gives no epoll instance.
     pub fn new(
         clock: Clock,
         hosts: Arc<Hosts>,
@@ -225,7 +216,7 @@ impl<L: Load> Engine<L> {
             clock,
             hosts,
             timeout_ms,
-            links: Links { all: links, dirty: Vec::new(), wanted: VecDeque::new() },
+            links: Links { all: links, ..Links::default() },
             load,
             buffer: vec![0; READ_BYTES],
             connecting: 0,
@@ -235,9 +226,6 @@ impl<L: Load> Engine<L> {
     }
 
     /// Runs until the load is done, and gives it back.
-    ///
-    /// # Errors
-    /// If the operating system refuses sockets or polling, or another generator holds the root.
     pub fn run(mut self) -> anyhow::Result<L> {
         let mut events: Vec<epoll::Event> = Vec::with_capacity(1024);
         loop {
@@ -251,7 +239,7 @@ impl<L: Load> Engine<L> {
                 Turn::Gather(until) => (until, true),
                 Turn::Done => return Ok(self.load),
             };
-            self.open_wanted(now)?;
+            self.open_requested(now)?;
             self.flush_dirty();
             let mut wait = until.min(self.next_scan).saturating_sub(self.clock.now());
             if are_reads_paused {
@@ -283,9 +271,9 @@ impl<L: Load> Engine<L> {
     }
 
     /// Opens connections that were asked for, a bounded number at once.
-    fn open_wanted(&mut self, now: Nanos) -> anyhow::Result<()> {
+    fn open_requested(&mut self, now: Nanos) -> anyhow::Result<()> {
         while self.connecting < self.connecting_limit {
-            let Some(index) = self.links.wanted.pop_front() else { break };
+            let Some(index) = self.links.to_connect.pop_front() else { break };
             let link = &mut self.links.all[index];
             let host = &self.hosts.list[link.host % self.hosts.list.len()];
             let address = host.address;
@@ -303,11 +291,9 @@ impl<L: Load> Engine<L> {
                 continue;
             }
             let stream = link.stream.as_ref().expect("just opened");
-            let data = u64::from(link.generation) << 32 | index as u64;
             link.wants_writable = true;
             let flags = epoll::EventFlags::IN | epoll::EventFlags::OUT;
-            epoll::add(&self.epoll, stream.socket(), epoll::EventData::new_u64(data), flags)
-                .context("epoll_ctl failed")?;
+            epoll::add(&self.epoll, stream.socket(), event_data(link), flags).context("epoll_ctl failed")?;
         }
         Ok(())
     }
@@ -324,28 +310,21 @@ impl<L: Load> Engine<L> {
             return;
         }
         match link.flush() {
-            Ok(all_sent) => {
-                if link.wants_writable == all_sent {
-                    link.wants_writable = !all_sent;
-                    let mut flags = epoll::EventFlags::IN;
-                    flags.set(epoll::EventFlags::OUT, !all_sent);
-                    let data = u64::from(link.generation) << 32 | index as u64;
-                    if let Some(stream) = &link.stream {
-                        // The descriptor was added when the link was opened; a failure shows at its next use.
-                        let _ = epoll::modify(
-                            &self.epoll,
-                            stream.socket(),
-                            epoll::EventData::new_u64(data),
-                            flags,
-                        );
-                    }
+            Ok(all_sent) if link.wants_writable == all_sent => {
+                link.wants_writable = !all_sent;
+                let mut flags = epoll::EventFlags::IN;
+                flags.set(epoll::EventFlags::OUT, !all_sent);
+                if let Some(stream) = &link.stream {
+                    // The descriptor was added when the link was opened; a failure shows at its next use.
+                    let _ = epoll::modify(&self.epoll, stream.socket(), event_data(link), flags);
                 }
             }
+            Ok(_) => {}
             Err(error) => self.lose(index, &Loss::Io(error.kind())),
         }
     }
 
-    /// Handles what epoll said about one link.
+    /// Handles an epoll event of one link.
     fn serve(&mut self, index: usize, flags: epoll::EventFlags) {
         let link = &mut self.links.all[index];
         if link.phase == Phase::Connecting {
@@ -387,13 +366,13 @@ impl<L: Load> Engine<L> {
         match outcome {
             Err(why) => self.lose(index, &why),
             Ok(()) if link.phase == Phase::Idle => link.forget(),
-            // The load wrote to it while it was answered.
+            // The load has queued new requests while it handled the replies.
             Ok(()) if link.dirty && !was_dirty => self.links.dirty.push(index),
             Ok(()) => {}
         }
     }
 
-    /// Tells the load, forgets the socket and plans another try.
+    /// Reports a lost connection to the load, drops the socket and schedules a reconnect.
     fn lose(&mut self, index: usize, why: &Loss) {
         let now = self.clock.now();
         let link = &mut self.links.all[index];
@@ -413,18 +392,18 @@ impl<L: Load> Engine<L> {
         link.forget();
     }
 
-    /// Pings, silence and reconnects.
+    /// Sends pings, detects silent servers, and starts the reconnects that are due.
     fn scan(&mut self, now: Nanos) {
         for index in 0..self.links.all.len() {
             let link = &mut self.links.all[index];
             match link.phase {
                 Phase::Waiting { until } if now >= until => {
                     link.phase = Phase::Waiting { until: Nanos::MAX };
-                    self.links.wanted.push_back(index);
+                    self.links.to_connect.push_back(index);
                 }
                 Phase::Ready => {
                     let timeout = link.session.timeout_ms.unsigned_abs() as Nanos * MILLISECOND;
-                    // ZooKeeper's own clients give a third of it to the search for another server.
+                    // Like ZooKeeper's clients, keep a third of the timeout for finding another server.
                     if now.saturating_sub(link.last_heard) > timeout / 3 * 2 {
                         self.lose(index, &Loss::Silent);
                     } else if now.saturating_sub(link.last_sent) > timeout / 3 {
@@ -432,7 +411,8 @@ impl<L: Load> Engine<L> {
                     }
                 }
                 Phase::Connecting | Phase::Handshaking => {
-                    // As they do, too: each server of the connect string gets its turn within one session timeout.
+                    // Like ZooKeeper's clients, try every server of the connect string within one session
+                    // timeout.
                     let timeout = self.timeout_ms.unsigned_abs() as Nanos * MILLISECOND;
                     if now.saturating_sub(link.last_sent) > timeout / self.hosts.list.len() as Nanos {
                         self.lose(index, &Loss::Silent);
@@ -442,6 +422,11 @@ impl<L: Load> Engine<L> {
             }
         }
     }
+}
+
+/// Identifies a link in an epoll event. The generation reveals late events of its previous socket.
+fn event_data(link: &Link) -> epoll::EventData {
+    epoll::EventData::new_u64(u64::from(link.generation) << 32 | link.index as u64)
 }
 
 /// Cuts and handles each whole frame of `bytes`, and keeps what is left over in the link.
@@ -457,7 +442,7 @@ fn take_frames<L: Load>(
         at += frame::LENGTH_BYTES + payload.len();
         match link.phase {
             Phase::Handshaking => {
-                if let Some(token) = take_greeting(link, hosts, payload)? {
+                if let Some(token) = take_handshake_reply(link, hosts, payload)? {
                     link.send_token(&token);
                     continue;
                 }
@@ -475,21 +460,22 @@ fn take_frames<L: Load>(
     Ok(())
 }
 
-/// Takes the server's welcome, or its next word in the login; the token to answer with, `None` if the link is ready.
+/// Handles the ConnectResponse, or the next SASL reply. Returns the SASL token to send, or `None` if the link
+/// is ready.
 #[cold]
-fn take_greeting(link: &mut Link, hosts: &Hosts, payload: &[u8]) -> Result<Option<Vec<u8>>, Loss> {
+fn take_handshake_reply(link: &mut Link, hosts: &Hosts, payload: &[u8]) -> Result<Option<Vec<u8>>, Loss> {
     let refused = |error| Loss::Protocol(format!("no SASL login: {error}"));
     if let Some(login) = &mut link.login {
         let reply = RawReply::decode(payload).map_err(protocol)?;
         return login.step(reply.code, reply.body).map_err(refused);
     }
-    let welcome = ConnectResponse::decode(&mut Decoder::new(payload)).map_err(protocol)?;
-    if welcome.timeout_ms <= 0 || welcome.session == SessionId(0) {
+    let granted = ConnectResponse::decode(&mut Decoder::new(payload)).map_err(protocol)?;
+    if granted.timeout_ms <= 0 || granted.session == SessionId(0) {
         return Err(Loss::Expired);
     }
-    link.session.id = welcome.session;
-    link.session.password = welcome.password;
-    link.session.timeout_ms = welcome.timeout_ms;
+    link.session.id = granted.session;
+    link.session.password = granted.password;
+    link.session.timeout_ms = granted.timeout_ms;
     let (login, token) = hosts.list[link.host % hosts.list.len()].access.login().map_err(refused)?.unzip();
     link.login = login;
     Ok(token)
@@ -504,7 +490,7 @@ fn take_reply<L: Load>(link: &mut Link, load: &mut L, payload: &[u8], now: Nanos
     }
     let keep_alive = reply.xid == Xid::PING && link.in_flight.front().is_none_or(|due| due.xid != Xid::PING);
     if !keep_alive {
-        // What was due stays in flight, to be counted with all else that this connection loses.
+        // The expected request stays in flight, so it counts as lost with the connection's other requests.
         if let Some(due) = link.in_flight.front().filter(|due| due.xid != reply.xid) {
             let (xid, due) = (reply.xid.0, due.xid.0);
             return Err(Loss::Protocol(format!("a reply to request {xid} where one to {due} was due")));
@@ -517,10 +503,7 @@ fn take_reply<L: Load>(link: &mut Link, load: &mut L, payload: &[u8], now: Nanos
             }
             Some(request) => load.reply(link, request, &reply, now),
             None => {
-                return Err(Loss::Protocol(format!(
-                    "a reply to request {}, which was never sent",
-                    reply.xid.0
-                )));
+                return Err(protocol(format!("a reply to request {}, which was never sent", reply.xid.0)));
             }
         }
     }
@@ -538,8 +521,8 @@ fn socket(address: &std::net::SocketAddr) -> io::Result<OwnedFd> {
     let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, Some(ipproto::TCP))?;
     sockopt::set_tcp_nodelay(&socket, true)?;
     if address.ip().is_loopback() {
-        // No network, no congestion: a control that paces (BBR) only costs timers. Reno is in every kernel and allowed
-        // to everybody; where it is not, the default does as well.
+        // Loopback has no congestion, so a pacing algorithm (BBR) only costs timers. Every kernel offers Reno
+        // to every user. If the call still fails, the default works too.
         let _ = sockopt::set_tcp_congestion(&socket, "reno");
     }
     Ok(socket)

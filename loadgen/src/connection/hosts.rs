@@ -1,13 +1,13 @@
 //! The connect string: `host:port,host:port/chroot`, as ZooKeeper's own clients take it.
 
 use crate::connection::access::{Access, AccessArgs};
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use std::net::{SocketAddr, ToSocketAddrs};
 
 /// One server of the connect string.
 #[derive(Clone, Debug)]
 pub struct Host {
-    /// As the user wrote it.
+    /// `host:port`, as in the connect string.
     pub name: String,
     /// The first address that the name resolves to.
     pub address: SocketAddr,
@@ -26,29 +26,19 @@ pub struct Hosts {
 
 impl Hosts {
     /// Reads and resolves a connect string.
-    ///
-    /// # Errors
-    /// If a name does not resolve or the text is not `host[:port],...[/chroot]`.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         let (servers, chroot) = match text.find('/') {
             Some(at) => (&text[..at], text[at..].trim_end_matches('/')),
             None => (text, ""),
         };
-        let mut list = Vec::new();
-        for name in servers.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-            list.push(resolve(name)?);
-        }
+        let names = servers.split(',').map(str::trim).filter(|name| !name.is_empty());
+        let list = names.map(resolve).collect::<anyhow::Result<Vec<_>>>()?;
         ensure!(!list.is_empty(), "`{text}` names no server; write host:port, such as 127.0.0.1:2181");
-        if chroot.contains("//") {
-            bail!("`{chroot}` is not a path to work under; write one such as /app");
-        }
+        ensure!(!chroot.contains("//"), "`{chroot}` is not a path to work under; write one such as /app");
         Ok(Self { list, chroot: chroot.to_owned() })
     }
 
-    /// The same servers, reached as these options say.
-    ///
-    /// # Errors
-    /// As [`AccessArgs::access`].
+    /// Adds the TLS and SASL settings of `options` to each server.
     pub fn secured(mut self, options: &AccessArgs) -> anyhow::Result<Self> {
         for host in &mut self.list {
             let name = host.name.rsplit_once(':').map_or(&*host.name, |(name, _port)| name);
@@ -57,7 +47,7 @@ impl Hosts {
         Ok(self)
     }
 
-    /// The connect string again.
+    /// Formats the connect string.
     pub fn show(&self) -> String {
         let names: Vec<&str> = self.list.iter().map(|host| host.name.as_str()).collect();
         format!("{}{}", names.join(","), self.chroot)

@@ -1,16 +1,16 @@
-//! One connection to a server and the session on it.
+//! A link: one connection to a server, and the session on it.
 //!
-//! Lives on one core. It writes requests into one out-buffer that is sent as a whole, and keeps one small record per
-//! request in flight; replies come in the order of the requests (row C18), so the record at the front is the reply's.
-//! It keeps no bytes of its own for reading: the engine reads into a buffer that all links share, and only an
-//! unfinished frame is kept here. It knows nothing of what the load means.
+//! A link belongs to one sending thread. It writes requests into one output buffer, and keeps a small record
+//! of each request in flight. Replies come in the order of the requests (row C18), so the oldest record
+//! belongs to the next reply. The engine reads into a buffer that all links share, and a link stores only an
+//! incomplete frame.
 
 use crate::{
     connection::transport::Transport,
     measure::clock::Nanos,
     workload::{
         claim::Claim,
-        operation::{Mode, Operation, put_create},
+        operation::{Mode, Operation, literal, put_create},
     },
 };
 use bytes::BufMut;
@@ -24,94 +24,89 @@ use zkfast_wire::{OpCode, SessionId, Xid, Zxid, frame, handshake::ConnectRequest
 /// A request that is not yet answered.
 #[derive(Clone, Copy, Debug)]
 pub struct InFlight {
-    /// What is measured.
-    pub operation: Operation,
-    /// Meaning is the load's: a key, a sequence number ...
-    pub key: u64,
+    pub(crate) operation: Operation,
+    /// A number that the load chooses, such as the index of the znode.
+    pub(crate) key: u64,
     /// A second number for the load, such as the stamp of the value written.
-    pub note: u64,
-    /// When it was meant to be sent.
+    pub(crate) note: u64,
+    /// When the request was meant to be sent.
     pub(crate) intended: Nanos,
-    /// When it was written to the out-buffer.
-    pub sent: Nanos,
-    /// To compare with the reply's.
-    pub xid: Xid,
+    /// When the request was written to the output buffer.
+    pub(crate) sent: Nanos,
+    pub(crate) xid: Xid,
 }
 
-/// What to ask, and what to remember until the answer comes.
+/// A request to send: its opcode, and the fields of its [`InFlight`] record.
 #[derive(Clone, Copy, Debug)]
-pub struct Ask {
-    /// On the wire.
-    pub op: OpCode,
-    /// What is measured.
-    pub operation: Operation,
-    /// See [`InFlight::key`].
-    pub key: u64,
-    /// See [`InFlight::note`].
-    pub note: u64,
-    /// When it was meant to be sent.
+pub(crate) struct RequestSpec {
+    pub(crate) op: OpCode,
+    pub(crate) operation: Operation,
+    pub(crate) key: u64,
+    pub(crate) note: u64,
     pub(crate) intended: Nanos,
 }
 
-/// Where a connection is in its life.
+impl RequestSpec {
+    /// A request that needs no `key` and no `note`.
+    pub(crate) const fn new(op: OpCode, operation: Operation, intended: Nanos) -> Self {
+        Self { op, operation, key: 0, note: 0, intended }
+    }
+}
+
+/// The state of a link's connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Phase {
-    /// Not connected, and nobody wants it to be.
+pub(crate) enum Phase {
+    /// Not connected, and no connection is requested.
     Idle,
     /// TCP handshake under way.
     Connecting,
-    /// ConnectRequest sent; TLS before it and SASL after it belong here.
+    /// The TLS handshake, the ConnectRequest or the SASL login is in progress.
     Handshaking,
     /// Session established.
     Ready,
-    /// Lost; another try at this time.
-    Waiting {
-        /// When to try again.
-        until: Nanos,
-    },
+    /// The connection was lost, and is opened again at `until`.
+    Waiting { until: Nanos },
 }
 
-/// Session to come back to after a lost connection.
+/// The session that a link resumes after a lost connection.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Session {
+pub(crate) struct Session {
     /// 0 before the first handshake.
     pub id: SessionId,
-    /// From the server.
     pub password: [u8; 16],
-    /// Negotiated timeout in milliseconds.
     pub timeout_ms: i32,
     /// Highest zxid seen in a reply.
     pub last_zxid: Zxid,
 }
 
-/// One connection.
+/// One connection, with its session and its requests in flight.
 #[derive(Debug)]
 pub struct Link {
-    /// Its number on this core.
+    /// The link's index among those of its sending thread.
     pub index: usize,
-    /// Its number in the whole run.
+    /// The link's number among those of all threads.
     pub number: u64,
-    /// Where it is in its life.
-    pub phase: Phase,
-    /// The session on it.
-    pub session: Session,
+    pub(crate) phase: Phase,
+    pub(crate) session: Session,
     /// Requests not yet answered, oldest first.
     pub in_flight: VecDeque<InFlight>,
-    /// Which server of the connect string is next (or is connected).
+    /// Selects the current or the next server of the connect string, modulo their number.
     pub host: usize,
-    /// Tries since the last success.
+    /// Failed connection attempts since the last success.
     pub tries: u32,
-    /// Counts connections, so that a late event of an older one is told apart.
+    /// Counts the link's sockets, so that a late epoll event of an older socket is ignored.
     pub generation: u32,
     /// When something was last sent, for pings.
     pub last_sent: Nanos,
     /// When something was last received.
     pub last_heard: Nanos,
-    /// The node by which this session holds a root for the run.
+    /// The ephemeral znode with which this session locks the run's root.
     pub claim: Option<Claim>,
     pub(crate) stream: Option<Transport>,
     pub(crate) login: Option<SaslLogin>,
+    /// The start of an incomplete frame.
     pub(crate) partial: Vec<u8>,
+    /// Whether requests were added since the last flush.
     pub(crate) dirty: bool,
     pub(crate) wants_writable: bool,
     out: Vec<u8>,
@@ -155,44 +150,36 @@ impl Link {
         self.out.len() - self.out_sent
     }
 
-    /// Appends one request; `body` writes what follows the header.
-    ///
-    /// # Panics
-    /// If the link is not ready.
-    pub fn request(&mut self, now: Nanos, ask: Ask, body: impl FnOnce(&mut Vec<u8>)) {
+    /// Appends one request to a link that is ready. `body` writes what follows the header.
+    pub(crate) fn request(&mut self, now: Nanos, spec: RequestSpec, body: impl FnOnce(&mut Vec<u8>)) {
         assert!(self.is_ready(), "requests need a session");
-        // The answer to a ping has its own number, whatever the request had (C20).
-        let xid = if ask.op == OpCode::Ping { Xid::PING } else { Xid(self.next_xid) };
+        // The reply to a ping has the xid -2, whatever xid the request had (C20).
+        let xid = if spec.op == OpCode::Ping { Xid::PING } else { Xid(self.next_xid) };
         self.next_xid = if self.next_xid == i32::MAX { 1 } else { self.next_xid + 1 };
-        self.frame(xid, ask.op, body);
-        let Ask { operation, key, note, intended, .. } = ask;
+        self.frame(xid, spec.op, body);
+        let RequestSpec { operation, key, note, intended, .. } = spec;
         self.in_flight.push_back(InFlight { operation, key, note, intended, sent: now, xid });
         self.last_sent = now;
     }
 
-    /// Appends closeSession, counted from `intended` and, as service time, from `began`; the server closes the connection
-    /// after its answer.
-    ///
-    /// # Panics
-    /// If the link is not ready.
+    /// Appends closeSession. Its response time counts from `intended`, and its service time from `began`. The
+    /// server closes the connection after its reply.
     pub(crate) fn close_session(&mut self, intended: Nanos, began: Nanos, now: Nanos) {
-        let ask = Ask { op: OpCode::CloseSession, operation: Operation::Session, key: 0, note: 0, intended };
-        self.request(began, ask, |_| {});
+        let spec = RequestSpec::new(OpCode::CloseSession, Operation::Session, intended);
+        self.request(began, spec, |_| {});
         self.last_sent = now;
     }
 
-    /// The session has begun, perhaps another than before: makes the node that says whose the root is.
+    /// Creates the claim's znode, unless the current session has already requested it.
     pub(crate) fn make_claim(&mut self, now: Nanos) {
         let Some(claim) = &mut self.claim else { return };
         if claim.session == self.session.id {
             return;
         }
         claim.session = self.session.id;
-        let (path, words) = (claim.path.clone(), claim.words.clone());
-        let ask = Ask { op: OpCode::Create, operation: Operation::Claim, key: 0, note: 0, intended: now };
-        self.request(now, ask, |out| {
-            put_create(out, |out| out.extend_from_slice(path.as_bytes()), words.as_bytes(), Mode::Ephemeral);
-        });
+        let (path, owner) = (claim.path.clone(), claim.owner.clone());
+        let spec = RequestSpec::new(OpCode::Create, Operation::Claim, now);
+        self.request(now, spec, |out| put_create(out, literal(&path), owner.as_bytes(), Mode::Ephemeral));
     }
 
     /// Appends a keep-alive ping; its reply is not waited for.
@@ -201,7 +188,7 @@ impl Link {
         self.last_sent = now;
     }
 
-    /// Appends a token of the login, during which nothing else is in flight.
+    /// Appends a SASL token. No other request is in flight during the login.
     pub(crate) fn send_token(&mut self, token: &[u8]) {
         self.frame(Xid(0), OpCode::Sasl, |out| zkfast_wire::jute::put_buffer(out, Some(token)));
     }
@@ -215,14 +202,14 @@ impl Link {
         self.dirty = true;
     }
 
-    /// Starts a life on a new socket: forgets the bytes of the old one, greets the server.
+    /// Switches to a new socket, and queues the ConnectRequest.
     pub(crate) fn open(&mut self, stream: Transport, timeout_ms: i32, now: Nanos) {
         self.forget();
         self.stream = Some(stream);
         self.phase = Phase::Connecting;
         self.generation = self.generation.wrapping_add(1);
         let Session { id, password, last_zxid, .. } = self.session;
-        let hello = ConnectRequest {
+        let request = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: last_zxid,
             timeout_ms,
@@ -230,12 +217,12 @@ impl Link {
             password: &password,
             read_only: Some(false),
         };
-        frame::write(&mut self.out, |out| hello.encode(out));
+        frame::write(&mut self.out, |out| request.encode(out));
         self.last_sent = now;
         self.last_heard = now;
     }
 
-    /// Drops the socket and what was on its way.
+    /// Drops the socket, the buffered bytes and the requests in flight.
     pub(crate) fn forget(&mut self) {
         self.stream = None;
         self.login = None;
@@ -247,7 +234,7 @@ impl Link {
         self.wants_writable = false;
     }
 
-    /// Sends what it can. `true` means that everything is gone, `false` that the socket is full.
+    /// Sends the output buffer. Returns `true` if all of it was sent, and `false` if the socket is full.
     pub(crate) fn flush(&mut self) -> io::Result<bool> {
         let Some(stream) = &mut self.stream else { return Ok(true) };
         self.dirty = false;
@@ -256,7 +243,8 @@ impl Link {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(sent) => self.out_sent += sent,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    // A server that is always behind must not make the bytes that it has taken pile up.
+                    // Drop the sent bytes, or the buffer would grow for ever under a server that never
+                    // catches up.
                     if self.out_sent > self.out.len() / 2 {
                         self.out.drain(..self.out_sent);
                         self.out_sent = 0;
@@ -275,9 +263,11 @@ impl Link {
         }
     }
 
-    /// Reads once into `buffer` after what was kept; returns how many bytes of `buffer` are filled now.
+    /// Fills `buffer` with the incomplete frame of the last read, and one more read. Returns the number of
+    /// bytes.
     ///
-    /// 0 new bytes (the server closed) is an error of kind `UnexpectedEof`; nothing to read is `WouldBlock`.
+    /// The error is `UnexpectedEof` if the server has closed the connection, and `WouldBlock` if there is no
+    /// input.
     pub(crate) fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<usize> {
         let stream = self.stream.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         let kept = self.partial.len();

@@ -1,4 +1,4 @@
-//! Reaching servers: addresses, logins, sessions, and the loop that serves their sockets.
+//! Connections to servers: addresses, authentication, sessions, and the event loop that serves their sockets.
 
 pub mod access;
 pub mod client;

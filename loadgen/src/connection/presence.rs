@@ -1,68 +1,65 @@
-//! Whether a run has any connection at all: what a load without a server measures is nothing.
+//! Measures the time during which a run had no connection to any server. Without that time, an outage would
+//! be missing from the latencies of a closed loop, which sends nothing meanwhile.
 
 use crate::measure::{clock::Nanos, record::Window};
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard};
 
-/// Connections of all cores that are up, and how long there was none.
+/// Counts the established connections of all sending threads.
 #[derive(Debug, Default)]
 pub(crate) struct Presence(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    up: usize,
+    connections: usize,
     window: Option<Window>,
-    /// Since when none is up; only after one that was lost.
-    since: Option<Nanos>,
-    /// Of the window, nanoseconds without any, up to the last one that came back.
-    without: Nanos,
+    /// When the last connection was lost, if none has come back since.
+    outage_began: Option<Nanos>,
+    /// The length of the finished outages within `window`.
+    past_outages: Nanos,
 }
 
 impl State {
-    fn of_window(&self, from: Nanos, until: Nanos) -> Nanos {
-        let within = |window: Window| until.min(window.until).saturating_sub(from.max(window.from));
-        self.window.map_or(0, within)
+    fn time_in_window(&self, from: Nanos, until: Nanos) -> Nanos {
+        self.window.map_or(0, |window| until.min(window.until).saturating_sub(from.max(window.from)))
     }
 }
 
 impl Presence {
-    fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {
-        act(&mut self.0.lock().expect("nobody panics with it"))
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("nobody panics with it")
     }
 
-    /// The part of the run that counts.
+    /// Sets the measured part of the run.
     pub(crate) fn begin(&self, window: Window) {
-        self.with(|state| state.window = Some(window));
+        self.state().window = Some(window);
     }
 
-    /// A connection is up.
-    pub(crate) fn came(&self, now: Nanos) {
-        self.with(|state| {
-            state.up += 1;
-            if let Some(since) = state.since.take() {
-                state.without += state.of_window(since, now);
-            }
-        });
+    pub(crate) fn connected(&self, now: Nanos) {
+        let mut state = self.state();
+        state.connections += 1;
+        if let Some(began) = state.outage_began.take() {
+            state.past_outages += state.time_in_window(began, now);
+        }
     }
 
-    /// One that was up is lost.
     pub(crate) fn lost(&self, now: Nanos) {
-        self.with(|state| {
-            state.up -= 1;
-            if state.up == 0 {
-                state.since.get_or_insert(now);
-            }
-        });
+        let mut state = self.state();
+        state.connections -= 1;
+        if state.connections == 0 {
+            state.outage_began.get_or_insert(now);
+        }
     }
 
-    /// Whether all that were up are lost.
+    /// Whether all established connections are lost.
     pub(crate) fn is_none_up(&self) -> bool {
-        self.with(|state| state.since.is_some())
+        self.state().outage_began.is_some()
     }
 
-    /// Nanoseconds of `window` (which may have been cut short) without any connection.
-    pub(crate) fn without(&self, window: Window) -> Nanos {
-        let still = |state: &mut State| state.since.map_or(0, |since| state.of_window(since, window.until));
-        self.with(|state| state.without + still(state)).min(window.until.saturating_sub(window.from))
+    /// The time without any connection within `window`, which may have been cut short.
+    pub(crate) fn outage_time(&self, window: Window) -> Nanos {
+        let state = self.state();
+        let current = state.outage_began.map_or(0, |began| state.time_in_window(began, window.until));
+        (state.past_outages + current).min(window.until.saturating_sub(window.from))
     }
 }
 
@@ -70,20 +67,20 @@ impl Presence {
 mod tests {
     use super::*;
 
-    /// Only what lies in the window counts, and only while the last one is gone.
+    /// An outage counts only within the window, and only while no connection is left.
     #[test]
     fn the_time_without_any_connection_is_that_of_the_window() {
         let (presence, window) = (Presence::default(), Window { from: 100, until: 200 });
-        presence.came(1);
-        presence.came(2);
+        presence.connected(1);
+        presence.connected(2);
         presence.begin(window);
         presence.lost(80);
-        assert!(!presence.is_none_up() && presence.without(window) == 0, "one is left");
+        assert!(!presence.is_none_up() && presence.outage_time(window) == 0, "one is left");
         presence.lost(90);
-        presence.came(120);
-        assert_eq!((presence.without(window), presence.is_none_up()), (20, false));
+        presence.connected(120);
+        assert_eq!((presence.outage_time(window), presence.is_none_up()), (20, false));
         presence.lost(170);
-        assert_eq!((presence.without(window), presence.is_none_up()), (50, true));
-        assert_eq!(presence.without(Window { from: 100, until: 180 }), 30, "the run was ended early");
+        assert_eq!((presence.outage_time(window), presence.is_none_up()), (50, true));
+        assert_eq!(presence.outage_time(Window { from: 100, until: 180 }), 30, "the run was ended early");
     }
 }

@@ -1,4 +1,4 @@
-//! A reply as the loads see it: its header read, its body left in the read buffer until somebody asks.
+//! A reply with a decoded header. Its body stays in the read buffer, and is decoded only on demand.
 
 use zkfast_wire::{
     ErrorCode, Stat, Xid, Zxid,
@@ -28,7 +28,7 @@ impl<'a> RawReply<'a> {
         Ok(Self { xid, zxid, code: err, body: decoder.rest() })
     }
 
-    /// What a getData reply says; `None` if it does not decode.
+    /// The contents of a getData reply; `None` if it does not decode.
     pub(crate) fn data_and_stat(&self) -> Option<(&'a [u8], Stat)> {
         let mut decoder = Decoder::new(self.body);
         let data = decoder.buffer("GetDataResponse.data").ok()?.unwrap_or_default();
@@ -51,7 +51,7 @@ impl<'a> RawReply<'a> {
             return Ok(ErrorCode::OK);
         }
         let mut code = ErrorCode(decoder.i32("ErrorResult.err")?);
-        // Parts before the failed one say 0, those after it RUNTIMEINCONSISTENCY.
+        // The parts before the failed one have the code 0, and those after it RUNTIMEINCONSISTENCY.
         while code.is_ok() || code == ErrorCode::RUNTIME_INCONSISTENCY {
             let header = MultiHeader::decode(&mut decoder)?;
             if header.done {

@@ -1,4 +1,4 @@
-//! How the sessions of a run come up, and when to give up waiting for them.
+//! Counts the sessions that open before a load begins, and decides when to stop waiting for the rest.
 
 use crate::{
     connection::engine::Loss,
@@ -7,7 +7,7 @@ use crate::{
 
 /// How long all sessions together may take to come up.
 const TIMEOUT: Nanos = 120 * SECOND;
-/// How long none may come up while the server turns connections away: the rest will not come up either.
+/// The wait also ends if connections were refused, and no session has opened for this time.
 const STANDSTILL: Nanos = 5 * SECOND;
 
 /// Counts the sessions that are up before a load begins.
@@ -15,8 +15,8 @@ const STANDSTILL: Nanos = 5 * SECOND;
 pub(crate) struct Startup {
     ready: usize,
     progress_at: Nanos,
-    turned_away: u64,
-    last: Option<Loss>,
+    refused: u64,
+    last_loss: Option<Loss>,
 }
 
 impl Startup {
@@ -25,34 +25,34 @@ impl Startup {
         self.ready
     }
 
-    /// One more is up.
-    pub(crate) fn came(&mut self, now: Nanos) {
+    /// Counts a session that has opened.
+    pub(crate) fn connected(&mut self, now: Nanos) {
         self.ready += 1;
         self.progress_at = now;
     }
 
-    /// A connection ended; `was_ready` if a session was on it.
+    /// Counts a connection that has ended. `was_ready` is set if it had a session.
     pub(crate) fn lost(&mut self, was_ready: bool, why: &Loss) {
         if was_ready {
             self.ready -= 1;
         } else {
-            self.turned_away += 1;
+            self.refused += 1;
         }
-        self.last = Some(why.clone());
+        self.last_loss = Some(why.clone());
     }
 
-    /// Why there is no point in waiting for the rest of `all`, if there is none.
-    pub(crate) fn hopeless(&self, all: usize, now: Nanos) -> Option<String> {
-        let stands_still = self.turned_away > 0 && now.saturating_sub(self.progress_at) > STANDSTILL;
+    /// The error message, if the run must stop waiting for `all` sessions.
+    pub(crate) fn failure(&self, all: usize, now: Nanos) -> Option<String> {
+        let stands_still = self.refused > 0 && now.saturating_sub(self.progress_at) > STANDSTILL;
         if self.ready == all || !(stands_still || now > TIMEOUT) {
             return None;
         }
-        let why = self.last.as_ref().map_or("no answer".into(), Loss::description);
+        let why = self.last_loss.as_ref().map_or("no answer".into(), Loss::description);
         Some(format!(
             "only {} of {all} connections came up, {} tries ended early (the last one: {why}). A server closes \
              connections beyond its maxClientCnxns, which is 60 for each client address unless zoo.cfg says otherwise: \
              raise it there (0 is unlimited) or use fewer connections (-c). Otherwise see whether it still serves.",
-            self.ready, self.turned_away
+            self.ready, self.refused
         ))
     }
 }
@@ -61,20 +61,20 @@ impl Startup {
 mod tests {
     use super::*;
 
-    /// A server that is slow to accept is waited for; one that turns everybody else away is not.
+    /// A server that is slow to accept is waited for, but not one that refuses the remaining connections.
     #[test]
     fn startup_wait_ends_when_remaining_connections_are_refused() {
         let mut startup = Startup::default();
-        (0..60).for_each(|_| startup.came(SECOND));
-        assert_eq!(startup.hopeless(64, 30 * SECOND), None, "slow, but nobody was turned away");
+        (0..60).for_each(|_| startup.connected(SECOND));
+        assert_eq!(startup.failure(64, 30 * SECOND), None, "slow, but nobody was turned away");
         startup.lost(false, &Loss::Closed);
-        assert_eq!(startup.hopeless(64, 2 * SECOND), None, "it may be busy for a moment");
-        assert_eq!(startup.hopeless(60, 30 * SECOND), None, "all are there");
-        let words = startup.hopeless(64, 7 * SECOND).expect("hopeless");
+        assert_eq!(startup.failure(64, 2 * SECOND), None, "it may be busy for a moment");
+        assert_eq!(startup.failure(60, 30 * SECOND), None, "all are there");
+        let words = startup.failure(64, 7 * SECOND).expect("hopeless");
         assert!(
             words.contains("60 of 64") && words.contains("maxClientCnxns") && words.contains("-c"),
             "{words}"
         );
-        assert!(Startup::default().hopeless(1, TIMEOUT + 1).is_some());
+        assert!(Startup::default().failure(1, TIMEOUT + 1).is_some());
     }
 }

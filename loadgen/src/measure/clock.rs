@@ -5,12 +5,10 @@ use std::time::{Duration, Instant};
 /// Nanoseconds since the start of the run.
 pub type Nanos = u64;
 
-/// One second.
 pub(crate) const SECOND: Nanos = 1_000_000_000;
-/// One millisecond.
 pub(crate) const MILLISECOND: Nanos = 1_000_000;
 
-/// The zero point that all cores of a run share.
+/// The clock that all sending threads of a run share.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,

@@ -1,4 +1,4 @@
-//! What the measurements depend on: the machine of the generator, and what the server says about itself.
+//! The context of a measurement: the generator's machine, and the servers' `mntr` metrics.
 
 use crate::connection::{client::four_letter_word, hosts::Hosts};
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,6 @@ pub(crate) struct Machine {
     pub(crate) cpu: String,
     /// CPUs that this process may use.
     pub(crate) cpus: usize,
-    /// Memory in bytes.
     pub(crate) memory_bytes: u64,
     /// Kernel name and release.
     pub(crate) kernel: String,
@@ -23,7 +22,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// This machine, now. What cannot be found out is empty.
+    /// Describes this machine. A fact that cannot be read is empty.
     pub(crate) fn here() -> Self {
         let cpu_info = Fields::read("/proc/cpuinfo").unwrap_or_default();
         let memory = Fields::read("/proc/meminfo").unwrap_or_default();
@@ -50,16 +49,17 @@ fn disk() -> Option<String> {
     Some(format!("{} {}", mount.source, mount.kind))
 }
 
-/// `mntr` of each server: numbers and words by name.
+/// The `mntr` metrics of the servers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct ServerFacts {
-    /// By server of the connect string.
+    /// The values by server, and then by the metric's name.
     pub mntr: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl ServerFacts {
-    /// Asks each server; one that does not answer `mntr` (it is not in the whitelist by default) is left out.
-    pub fn ask(hosts: &Hosts) -> Self {
+    /// Sends `mntr` to each server. A server that does not answer is left out; by default, `mntr` is not in
+    /// the whitelist.
+    pub fn query(hosts: &Hosts) -> Self {
         let mut mntr = BTreeMap::new();
         for host in &hosts.list {
             let values = four_letter_word(host, "mntr").map(|text| parse(&text)).unwrap_or_default();
@@ -78,7 +78,7 @@ fn parse(text: &str) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// What of `mntr` is worth a line in a report: the name and how it changed.
+/// The `mntr` metrics for the report, each as its name, its old value and its new value.
 pub fn changes(before: &ServerFacts, after: &ServerFacts) -> Vec<(String, String, String)> {
     const SHOWN: &[&str] = &[
         "version",
@@ -123,7 +123,7 @@ mod tests {
         let values = parse("zk_version\t3.8.0-1, built on x\nzk_znode_count\t5\nThis is not a pair\n");
         assert_eq!(values.get("znode_count").map(String::as_str), Some("5"));
         assert_eq!(values.len(), 2);
-        // A server whose whitelist has no mntr says so in words.
+        // The reply of a server whose whitelist lacks `mntr`.
         assert!(parse("mntr is not executed because it is not in the whitelist.\n").is_empty());
     }
 

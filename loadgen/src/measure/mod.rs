@@ -1,4 +1,4 @@
-//! What a run measures: time, latencies, and the resources of both sides.
+//! The measurements of a run: time, latencies, and the resource use of the server and the generator.
 
 pub mod clock;
 pub mod facts;

@@ -1,4 +1,4 @@
-//! What the kernel says about a process: CPU time and memory of the server, CPU time of the generator.
+//! Reads the CPU time and memory of the server's process and of the generator from the kernel.
 
 use crate::measure::clock::{Nanos, SECOND};
 use anyhow::Context;
@@ -8,7 +8,7 @@ use rustix::{
 };
 use zkfast_procfs::{Fields, ProcessStat};
 
-/// A moment in the life of a local process.
+/// The resource use of a local process at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
     /// User and system time of all its threads so far, in nanoseconds; the kernel counts ticks of 10 ms.
@@ -20,9 +20,6 @@ pub struct Usage {
 }
 
 /// Reads `/proc/PID/stat` and `/proc/PID/status`.
-///
-/// # Errors
-/// If there is no such process.
 pub fn usage(pid: u32) -> anyhow::Result<Usage> {
     let no_process = || {
         format!(
@@ -39,10 +36,7 @@ pub fn usage(pid: u32) -> anyhow::Result<Usage> {
     })
 }
 
-/// The same of several processes together; `None` of none.
-///
-/// # Errors
-/// If one of them does not exist.
+/// The sum over several processes; `None` if `pids` is empty.
 pub fn usage_of_all(pids: &[u32]) -> anyhow::Result<Option<Usage>> {
     let mut all: Option<Usage> = None;
     for pid in pids {
@@ -55,7 +49,7 @@ pub fn usage_of_all(pids: &[u32]) -> anyhow::Result<Option<Usage>> {
     Ok(all)
 }
 
-/// CPU time so far of the threads of a process whose names begin so, in nanoseconds; 0 if there is none.
+/// The CPU time so far of a process's threads whose names begin with `name`.
 pub fn cpu_of_threads(pid: u32, name: &str) -> Nanos {
     let threads = ProcessStat::of_threads(format!("/proc/{pid}"));
     let named = threads.iter().filter(|thread| thread.name.starts_with(name));
@@ -68,15 +62,11 @@ pub(crate) fn own_cpu() -> Nanos {
     time.tv_sec.cast_unsigned() * SECOND + time.tv_nsec.cast_unsigned()
 }
 
-/// Raises the limit of open files to what the system allows this user; returns it.
-pub fn raise_open_files_limit() -> u64 {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => limit.maximum,
-        Err(_) => limit.current,
-    }
-    .unwrap_or(u64::MAX)
+/// Raises the limit of open files to what the system allows this user.
+pub fn raise_open_files_limit() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    // If this fails, a run reports the limit when it cannot open a socket.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
 #[cfg(test)]

@@ -1,25 +1,23 @@
-//! What is measured: latencies by operation, errors by name, one line per second.
+//! Records latencies by operation, errors by name, and a summary of each second.
 //!
-//! One recorder per core, merged when the run is over; a line of each second goes to the collector while it runs.
-//! *Service* time runs from the write of a request to its reply. *Response* time runs from when the request was meant to
-//! be sent: a request that had to wait because the server stalled counts its wait (no coordinated omission).
+//! Each sending thread (a *core*) has a recorder, and the recorders are merged after the run. During the run,
+//! each sends the summary of every second to the collector in `run.rs`. *Service* time runs from the write of
+//! a request to its reply. *Response* time runs from when the request was meant to be sent, so it includes
+//! the wait behind a stalled server (no coordinated omission).
 
 use crate::{
     measure::clock::{Nanos, SECOND},
     workload::operation::Operation,
 };
 use hdrhistogram::Histogram;
-use std::{
-    collections::BTreeMap,
-    sync::mpsc::{SyncSender, TrySendError},
-};
+use std::{collections::BTreeMap, sync::mpsc::SyncSender};
 
 /// Longest latency that is told apart from longer ones: one hour.
 const LATENCY_MAX: Nanos = 3600 * SECOND;
 /// Significant digits of a latency.
 const DIGITS: u8 = 3;
 
-/// Things that went wrong and are kept by name, of each core and of all.
+/// The most error descriptions that are kept, for each core and for the whole run.
 const NOTES_LIMIT: usize = 5;
 
 /// An empty histogram of nanoseconds.
@@ -27,7 +25,7 @@ pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX, DIGITS).expect("the bounds are constants")
 }
 
-/// The part of a run that counts.
+/// The measured part of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// End of the warm-up.
@@ -37,12 +35,12 @@ pub struct Window {
 }
 
 impl Window {
-    /// Whether something at `at` counts.
+    /// Whether the time `at` is within the window.
     pub fn holds(&self, at: Nanos) -> bool {
         (self.from..self.until).contains(&at)
     }
 
-    /// Cuts it at `now`, for a run that is ended early. What is ended in its warm-up has measured nothing.
+    /// Ends the window at `now`, for an interrupted run. If that is during the warm-up, the window is empty.
     fn end_at(&mut self, now: Nanos) {
         self.from = self.from.min(now);
         self.until = self.until.min(now);
@@ -54,7 +52,7 @@ impl Window {
     }
 }
 
-/// Everything about one operation.
+/// The measurements of one kind of operation.
 #[derive(Clone, Debug)]
 pub struct OperationRecord {
     /// From the intended send to the reply.
@@ -63,11 +61,12 @@ pub struct OperationRecord {
     pub service: Histogram<u64>,
     /// Answered with an error code, or not at all.
     pub failed: u64,
-    /// What throughput is taken of. In an open loop the successes whose answer came within the window, whenever they were due: an
-    /// overloaded server may spend all of it on requests of the warm-up. In a closed loop, which sends no more than is
-    /// answered, the successes that were sent within it.
+    /// The successes that count for the throughput. In an open loop, these are the replies that arrived
+    /// within the window, whenever their requests were due: an overloaded server may spend the whole window
+    /// on requests of the warm-up. In a closed loop, they are the requests that were sent within the window.
     pub answered: u64,
-    /// Answers within the window to whatever was sent, be it in the warm-up: what CPU time is divided by.
+    /// The successes that arrived within the window, also for requests of the warm-up. CPU time is divided by
+    /// this.
     pub(crate) handled: u64,
 }
 
@@ -78,7 +77,7 @@ impl Default for OperationRecord {
 }
 
 impl OperationRecord {
-    /// Adds another's.
+    /// Adds the measurements of `other`.
     pub fn add(&mut self, other: &Self) {
         self.response.add(&other.response).expect("equal bounds");
         self.service.add(&other.service).expect("equal bounds");
@@ -95,145 +94,122 @@ impl OperationRecord {
 
 /// One second of one core.
 #[derive(Clone, Debug)]
-pub struct Interval {
-    /// Which core.
-    pub core: usize,
-    /// Which second of the run.
-    pub index: u64,
-    /// Response times of what was answered in it.
-    pub response: Histogram<u64>,
-    /// Errors in it.
-    pub failed: u64,
-    /// In flight at its end.
-    pub in_flight: u64,
+pub(crate) struct Interval {
+    pub(crate) core: usize,
+    /// The number of the second within the run.
+    pub(crate) index: u64,
+    /// The response times of the replies in this second.
+    pub(crate) response: Histogram<u64>,
+    pub(crate) failed: u64,
+    /// The requests in flight at the end of this second.
+    pub(crate) in_flight: u64,
 }
 
-/// What one core measures.
+/// Records the measurements of one core.
 #[derive(Debug)]
-pub struct Recorder {
-    window: Window,
-    /// By `Operation as usize`; made at first use.
-    operations: Vec<Option<Box<OperationRecord>>>,
-    /// Failures by operation and name.
-    errors: BTreeMap<(Operation, String), u64>,
-    /// How late requests left, where the server was not the reason.
-    pub(crate) lag: Histogram<u64>,
-    losses: BTreeMap<&'static str, u64>,
-    notes: Vec<String>,
+pub(crate) struct Recorder {
+    measured: Measured,
     interval: Interval,
-    /// When the second 0 would have begun, if it were a whole one.
+    /// The start of second 0. It precedes the run if the warm-up is not a whole number of seconds.
     begin: i128,
-    lines: SyncSender<Interval>,
+    collector: SyncSender<Interval>,
     open_loop: bool,
 }
 
 impl Recorder {
-    /// A recorder for core `core`, whose seconds go to `lines`. Nothing counts before [`Recorder::start`].
-    pub fn new(core: usize, open_loop: bool, lines: SyncSender<Interval>) -> Self {
-        Self {
-            window: Window { from: Nanos::MAX, until: Nanos::MAX },
-            operations: vec![None; Operation::COUNT],
-            errors: BTreeMap::new(),
-            lag: histogram(),
-            losses: BTreeMap::new(),
-            notes: Vec::new(),
-            interval: Interval { core, index: 0, response: histogram(), failed: 0, in_flight: 0 },
-            begin: 0,
-            lines,
-            open_loop,
-        }
+    /// Nothing is measured before [`Recorder::start`].
+    pub fn new(core: usize, open_loop: bool, collector: SyncSender<Interval>) -> Self {
+        let measured =
+            Measured { window: Window { from: Nanos::MAX, until: Nanos::MAX }, ..Measured::default() };
+        let interval = Interval { core, index: 0, response: histogram(), failed: 0, in_flight: 0 };
+        Self { measured, interval, begin: 0, collector, open_loop }
     }
 
-    /// The run (with its warm-up) begins at `begin`. Seconds are cut so that the window begins with a whole one: where
-    /// the warm-up is a fraction of a second longer than whole ones, the fraction is the first.
+    /// Starts the run, whose warm-up begins at `begin`. The seconds are aligned with the start of `window`,
+    /// so the first second of the warm-up may be short.
     pub fn start(&mut self, begin: Nanos, window: Window) {
         let warmup = window.from - begin;
         self.begin = i128::from(window.from) - i128::from(warmup.div_ceil(SECOND) * SECOND);
-        self.window = window;
+        self.measured.window = window;
     }
 
-    /// The part of the run that counts.
     pub(crate) fn window(&self) -> Window {
-        self.window
+        self.measured.window
     }
 
-    /// Cuts the window at `now`, for a run that is ended early.
+    /// Ends the window at `now`, for an interrupted run.
     pub(crate) fn end_now(&mut self, now: Nanos) {
-        self.window.end_at(now);
+        self.measured.window.end_at(now);
     }
 
-    /// An operation belongs to the window in which it was meant to be sent (in a closed loop: was sent), however late
-    /// its answer: what the warm-up has left behind is in no measurement, and what the end cuts off is in them.
-    fn counts(&self, intended: Nanos) -> bool {
-        self.window.holds(intended)
+    /// Records how late a request was sent through the generator's own fault.
+    pub(crate) fn lag(&mut self, lag: Nanos) {
+        self.measured.lag.saturating_record(lag.max(1));
     }
 
-    fn of(operations: &mut [Option<Box<OperationRecord>>], operation: Operation) -> &mut OperationRecord {
-        operations[operation as usize].get_or_insert_with(Box::default)
+    fn record_of(&mut self, operation: Operation) -> &mut OperationRecord {
+        self.measured.operations[operation as usize].get_or_insert_default()
     }
 
-    /// A success.
+    /// Records a success. Its latency counts if the request was due within the window, however late the reply
+    /// is.
     #[inline]
     pub fn success(&mut self, operation: Operation, intended: Nanos, sent: Nanos, now: Nanos) {
         let response = now.saturating_sub(intended).max(1);
         self.interval.response.saturating_record(response);
-        if self.window.holds(now) {
-            let record = Self::of(&mut self.operations, operation);
+        let (window, open_loop) = (self.window(), self.open_loop);
+        if window.holds(now) {
+            let record = self.record_of(operation);
             record.handled += 1;
-            record.answered += u64::from(self.open_loop);
+            record.answered += u64::from(open_loop);
         }
-        if self.counts(intended) {
-            let record = Self::of(&mut self.operations, operation);
-            record.answered += u64::from(!self.open_loop);
+        if window.holds(intended) {
+            let record = self.record_of(operation);
+            record.answered += u64::from(!open_loop);
             record.service.saturating_record(now.saturating_sub(sent).max(1));
-            if self.open_loop {
+            if open_loop {
                 record.response.saturating_record(response);
             }
         }
     }
 
-    /// A failure, under the name that the report shows.
+    /// Records a failure, under the name that the report shows.
     pub fn failure(&mut self, operation: Operation, name: &str, intended: Nanos) {
         self.interval.failed += 1;
-        if self.counts(intended) {
-            Self::of(&mut self.operations, operation).failed += 1;
-            match self.errors.get_mut(&(operation, name.to_owned())) {
-                Some(count) => *count += 1,
-                None => {
-                    self.errors.insert((operation, name.to_owned()), 1);
-                }
-            }
+        if self.window().holds(intended) {
+            self.record_of(operation).failed += 1;
+            *self.measured.errors.entry((operation, name.to_owned())).or_default() += 1;
         }
     }
 
-    /// A failure because no answer will come, known at `now`. In a closed loop, where one that is never answered keeps
-    /// its place from others, it counts also if it was sent in the warm-up.
+    /// Records a request that will get no reply. In a closed loop it counts even if it was sent during the
+    /// warm-up, because it has blocked later requests.
     pub(crate) fn unanswered(&mut self, operation: Operation, name: &str, intended: Nanos, now: Nanos) {
-        let counted = if self.open_loop { intended } else { intended.max(self.window.from.min(now)) };
+        let counted = if self.open_loop { intended } else { intended.max(self.window().from.min(now)) };
         self.failure(operation, name, counted);
     }
 
-    /// An established connection is lost, whatever was in flight on it. That of the warm-up does not count.
+    /// Counts the loss of an established connection, unless it happens during the warm-up.
     pub fn lost(&mut self, name: &'static str, now: Nanos) {
-        if now >= self.window.from {
-            *self.losses.entry(name).or_default() += 1;
+        if now >= self.window().from {
+            *self.measured.losses.entry(name).or_default() += 1;
         }
     }
 
-    /// Names something that went wrong; the first few are kept.
+    /// Adds an error description to the report. Only the first few are kept.
     pub fn note(&mut self, words: String) {
-        if self.notes.len() < NOTES_LIMIT {
-            self.notes.push(words);
+        if self.measured.notes.len() < NOTES_LIMIT {
+            self.measured.notes.push(words);
         }
     }
 
-    /// Hands over the seconds that are over. Called each turn; `in_flight` is asked only when one is.
+    /// Sends the current second to the collector if it is over. Called in each turn.
     #[inline]
-    pub fn tick(&mut self, now: Nanos, in_flight: impl FnOnce() -> u64) {
+    pub fn tick(&mut self, now: Nanos, in_flight: u64) {
         let index =
             u64::try_from((i128::from(now) - self.begin) / i128::from(SECOND)).unwrap_or(self.interval.index);
         if index > self.interval.index {
-            self.hand_over(index, in_flight());
+            self.hand_over(index, in_flight);
         }
     }
 
@@ -242,28 +218,19 @@ impl Recorder {
         let next = Interval { core, index: next_index, response: histogram(), failed: 0, in_flight: 0 };
         let mut over = std::mem::replace(&mut self.interval, next);
         over.in_flight = in_flight;
-        // The collector has room for minutes of lines; if it is gone the run is over. A line is not worth a stall.
-        match self.lines.try_send(over) {
-            Ok(()) | Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {}
-        }
+        // The channel has room for minutes. If it is full, losing a second is better than stalling the load.
+        let _ = self.collector.try_send(over);
     }
 
-    /// Hands over the last, unfinished second and gives what was measured.
+    /// Sends the last, incomplete second, and returns the measurements.
     pub fn finish(mut self) -> Measured {
         let index = self.interval.index + 1;
         self.hand_over(index, 0);
-        Measured {
-            operations: self.operations,
-            errors: self.errors,
-            lag: self.lag,
-            losses: self.losses,
-            notes: self.notes,
-            window: self.window,
-        }
+        self.measured
     }
 }
 
-/// What was measured, of one core or of all.
+/// The measurements of one core, or of all.
 #[derive(Clone, Debug)]
 pub struct Measured {
     /// By `Operation as usize`.
@@ -274,7 +241,7 @@ pub struct Measured {
     pub(crate) lag: Histogram<u64>,
     /// Established connections that were lost after the warm-up, by reason.
     pub losses: BTreeMap<&'static str, u64>,
-    /// What went wrong, by name: the first few.
+    /// The first few error descriptions.
     pub notes: Vec<String>,
     /// The part of the run that counts.
     pub window: Window,
@@ -294,7 +261,7 @@ impl Default for Measured {
 }
 
 impl Measured {
-    /// Adds another core's.
+    /// Adds the measurements of another core.
     pub fn add(&mut self, other: Self) {
         for (own, other) in self.operations.iter_mut().zip(other.operations) {
             match (own.as_mut(), other) {
@@ -370,7 +337,7 @@ mod tests {
         assert_eq!((set.answered, set.succeeded()), (2_000, 6_000));
     }
 
-    /// Three digits, also of what took a minute: the report's percentiles are no better than their histogram.
+    /// Latencies of up to a minute keep three digits, which the report's percentiles need.
     #[test]
     fn latencies_keep_three_digits() {
         let mut random = fastrand::Rng::with_seed(1);
@@ -383,7 +350,8 @@ mod tests {
         }
     }
 
-    /// What the warm-up has left behind is not of the window; what was sent in it is, also if the end cuts it off.
+    /// A request of the warm-up does not count. A request of the window counts even if its reply comes after
+    /// the end.
     #[test]
     fn a_closed_loop_counts_what_was_sent_in_the_window() {
         let (mut recorder, _lines) = recorder(false);
@@ -395,7 +363,7 @@ mod tests {
         assert_eq!((get.succeeded(), get.answered, get.failed, get.handled), (1, 1, 1, 1));
     }
 
-    /// Danger: 300 ms of warm-up make the first second a second of the warm-up, and 700 ms of the run with it.
+    /// Danger: with a warm-up of 300 ms, the first 700 ms of the measurement are reported as warm-up.
     #[test]
     fn seconds_begin_where_the_window_does() {
         let (lines, receiver) = sync_channel(100);
@@ -404,7 +372,7 @@ mod tests {
         let from = begin + 3 * SECOND / 10;
         recorder.start(begin, Window { from, until: from + 2 * SECOND });
         for at in [begin, from - 1, from, from + SECOND - 1, from + SECOND] {
-            recorder.tick(at, || 0);
+            recorder.tick(at, 0);
             recorder.success(Operation::Set, at, at, at);
         }
         recorder.finish();
@@ -426,7 +394,7 @@ mod tests {
     fn each_second_is_handed_over_once() {
         let (mut recorder, lines) = recorder(true);
         for at in [0, SECOND / 2, SECOND + 5, 3 * SECOND] {
-            recorder.tick(at, || 7);
+            recorder.tick(at, 7);
             recorder.success(Operation::Set, at, at, at + 10);
         }
         recorder.finish();

@@ -1,7 +1,8 @@
-//! The seconds of a run, in bounded memory: each is encoded as it closes, and a long run has coarser ones.
+//! The measurements of each second of a run, in bounded memory.
 //!
-//! A histogram of nanoseconds takes a quarter of a megabyte, its encoding some kilobytes. When there are more than
-//! [`ENTRIES_LIMIT`] entries, neighbours are put together and all later ones cover twice as long: no answer is lost.
+//! A histogram takes 250 KB, and its encoding a few KB, so each second is encoded when it ends. Above
+//! [`ENTRIES_LIMIT`] entries, neighbours are merged and each entry covers twice as many seconds. No sample is
+//! lost.
 
 use anyhow::anyhow;
 use hdrhistogram::{
@@ -15,11 +16,11 @@ pub(crate) const ENTRIES_LIMIT: usize = 7_200;
 /// One second of the whole run.
 #[derive(Clone, Debug)]
 pub struct Second {
-    /// Which second, counted from the begin of the warm-up.
+    /// The number of the second, from the start of the warm-up.
     pub index: u64,
-    /// Response times of what was answered in it.
+    /// The response times of the replies in this second.
     pub response: Histogram<u64>,
-    /// Errors in it.
+    /// The failed requests.
     pub failed: u64,
     /// In flight at its end.
     pub in_flight: u64,
@@ -27,12 +28,12 @@ pub struct Second {
     pub warmup: bool,
 }
 
-/// One second of the run, or several that were put together.
+/// One second of the run, or several that were merged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Which is the first, from the begin of the warm-up.
+    /// The number of its first second, from the start of the warm-up.
     pub second: u64,
-    /// How many it covers.
+    /// The number of seconds that it covers.
     pub width: u64,
     /// Whether it belongs to the warm-up.
     pub warmup: bool,
@@ -47,10 +48,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Response times of what was answered in it, in nanoseconds.
-    ///
-    /// # Errors
-    /// If the encoding is damaged, which it is not.
+    /// Decodes the response times, which are in nanoseconds.
     pub fn response(&self) -> anyhow::Result<Histogram<u64>> {
         Deserializer::new()
             .deserialize(&mut self.encoded.as_slice())
@@ -58,13 +56,14 @@ impl Entry {
     }
 }
 
-/// All of them, in order.
+/// The entries of a run, oldest first.
 #[derive(Clone, Debug)]
 pub struct Timeline {
     entries: Vec<Entry>,
     limit: usize,
     width: u64,
-    /// The first second that counts: entries are put together from there on, so that none is half a warm-up.
+    /// The first second after the warm-up. Merged entries are aligned with it, so that none mixes warm-up and
+    /// measurement.
     first_counted: u64,
 }
 
@@ -75,7 +74,7 @@ impl Default for Timeline {
 }
 
 impl Timeline {
-    /// An empty one of a run whose second `first_counted` is the first after the warm-up.
+    /// An empty timeline. `first_counted` is the first second after the warm-up.
     pub fn new(first_counted: u64) -> Self {
         Self { entries: Vec::new(), limit: ENTRIES_LIMIT, width: 1, first_counted }
     }
@@ -86,9 +85,6 @@ impl Timeline {
     }
 
     /// Adds the next second.
-    ///
-    /// # Errors
-    /// If a histogram cannot be encoded.
     pub fn push(&mut self, second: &Second) -> anyhow::Result<()> {
         let entry = Entry {
             second: second.index,
@@ -109,14 +105,15 @@ impl Timeline {
         Ok(())
     }
 
-    /// Puts an entry after the others, or into the last one if both lie in one stretch of the present width.
+    /// Appends an entry, or merges it into the last one if both fall into the same interval of `width`
+    /// seconds.
     fn append(&mut self, entry: Entry) -> anyhow::Result<()> {
-        let stretch = |entry: &Entry| {
+        let interval_of = |entry: &Entry| {
             let from = if entry.warmup { 0 } else { self.first_counted };
             (entry.warmup, entry.second.saturating_sub(from) / self.width)
         };
         match self.entries.last_mut() {
-            Some(last) if stretch(last) == stretch(&entry) => {
+            Some(last) if interval_of(last) == interval_of(&entry) => {
                 let mut response = last.response()?;
                 response.add(&entry.response()?).map_err(|error| anyhow!("{error:?}"))?;
                 last.encoded = encode(&response)?;
@@ -186,7 +183,7 @@ mod tests {
         assert_eq!(entries.iter().find(|entry| !entry.warmup).unwrap().second, 3, "the warm-up stays apart");
     }
 
-    /// The bound that is promised: a second that was busy takes some kilobytes.
+    /// A busy second takes only a few KB.
     #[test]
     fn an_entry_is_small() {
         let mut random = fastrand::Rng::with_seed(6);

@@ -53,28 +53,25 @@ pub struct Axes<'a> {
     pub y_label: &'a dyn Fn(f64) -> String,
     /// How the y axis is divided.
     pub scale: Scale,
-    /// From one number on the x axis to the next, by the largest x.
+    /// Returns the distance between two ticks on the x axis, given the largest x.
     pub x_step: fn(f64) -> f64,
 }
 
-/// A step of 1, 2 or 5 times a power of ten, whole, that divides `most` into at most `marks` parts.
-pub(crate) fn whole_step(most: f64, marks: usize) -> f64 {
-    let wanted = (most / marks as f64).max(1.0);
+/// A step of 1, 2 or 5 times a power of ten, whole, that divides `most` into at most `ticks` parts.
+pub(crate) fn whole_step(most: f64, ticks: usize) -> f64 {
+    let wanted = (most / ticks as f64).max(1.0);
     let decade = 10_f64.powf(wanted.log10().floor());
-    [1.0, 2.0, 5.0, 10.0]
-        .into_iter()
-        .map(|digit| digit * decade)
-        .find(|step| *step >= wanted * (1.0 - 1e-9))
-        .unwrap_or(wanted)
+    let steps = [1.0, 2.0, 5.0, 10.0].map(|digit| digit * decade);
+    steps.into_iter().find(|step| *step >= wanted * (1.0 - 1e-9)).unwrap_or(wanted)
 }
 
-/// An axis with its numbers where we say.
-struct Marked {
+/// An axis with explicit ticks.
+struct TickedAxis {
     range: Range<f64>,
-    marks: Vec<f64>,
+    ticks: Vec<f64>,
 }
 
-impl Ranged for Marked {
+impl Ranged for TickedAxis {
     type FormatOption = DefaultFormatting;
     type ValueType = f64;
 
@@ -84,7 +81,7 @@ impl Ranged for Marked {
     }
 
     fn key_points<Hint: KeyPointHint>(&self, _hint: Hint) -> Vec<f64> {
-        self.marks.clone()
+        self.ticks.clone()
     }
 
     fn range(&self) -> Range<f64> {
@@ -92,15 +89,15 @@ impl Ranged for Marked {
     }
 }
 
-/// The y axis as it is drawn: decades as their logarithms.
-struct Height {
+/// The y axis in drawing coordinates, which are logarithms for [`Scale::Decades`].
+struct YAxis {
     from: f64,
     to: f64,
-    marks: Vec<f64>,
+    ticks: Vec<f64>,
     scale: Scale,
 }
 
-impl Height {
+impl YAxis {
     fn of(series: &[Series], scale: Scale) -> Self {
         let values = || series.iter().flat_map(|line| line.points.iter()).map(|(_, y)| *y);
         let most = values().fold(0.0, f64::max);
@@ -108,8 +105,8 @@ impl Height {
             Scale::Counts => {
                 let to = (most * 1.15).max(1.0);
                 let step = whole_step(to, 8);
-                let marks = (0..).map(|mark| f64::from(mark) * step).take_while(|mark| *mark <= to).collect();
-                Self { from: 0.0, to, marks, scale }
+                let ticks = (0..).map(|tick| f64::from(tick) * step).take_while(|tick| *tick <= to).collect();
+                Self { from: 0.0, to, ticks, scale }
             }
             Scale::Decades => {
                 let least = values().filter(|y| *y > 0.0).fold(f64::INFINITY, f64::min);
@@ -120,17 +117,17 @@ impl Height {
                     (0.0, 1.0)
                 };
                 let between: &[f64] = if to - from <= 2.0 { &[1.0, 2.0, 5.0] } else { &[1.0] };
-                let mut marks = Vec::new();
+                let mut ticks = Vec::new();
                 for decade in from as i32..=to as i32 {
-                    marks.extend(between.iter().map(|digit| f64::from(decade) + digit.log10()));
+                    ticks.extend(between.iter().map(|digit| f64::from(decade) + digit.log10()));
                 }
-                marks.retain(|mark| *mark <= to + 1e-9);
-                Self { from, to, marks, scale }
+                ticks.retain(|tick| *tick <= to + 1e-9);
+                Self { from, to, ticks, scale }
             }
         }
     }
 
-    /// Where a value is drawn.
+    /// The coordinate of a value.
     fn at(&self, value: f64) -> f64 {
         match self.scale {
             Scale::Counts => value,
@@ -138,11 +135,11 @@ impl Height {
         }
     }
 
-    /// The value that is drawn there.
+    /// The value at a coordinate.
     fn value(&self, at: f64) -> f64 {
         match self.scale {
             Scale::Counts => at,
-            // Rounded to three digits, or a power of ten would be a little less than one.
+            // Round to three digits, or floating-point error would print 1,000 as 999.
             Scale::Decades => {
                 let value = 10_f64.powf(at);
                 let digit = 10_f64.powf(at.floor() - 2.0);
@@ -152,7 +149,7 @@ impl Height {
     }
 }
 
-/// Which colour is which line, above the chart and not in it, where it would lie on the lines.
+/// The legend. It is placed above the chart, so that it covers no line.
 fn legend(series: &[Series]) -> Html {
     let lines = series.iter().zip(COLOURS.iter().cycle());
     html! {
@@ -171,7 +168,7 @@ pub fn draw(series: &[Series], axes: &Axes<'_>) -> Option<Html> {
         return None;
     }
     let mut svg = String::new();
-    // The only thing that can fail is writing to memory, which does not.
+    // Drawing can fail only when it writes, and writing to a String cannot fail.
     let svg = draw_in(&mut svg, series, axes, x_max).map(|()| svg).unwrap_or_default();
     Some(html! {
         @if series.len() > 1 { (legend(series)) }
@@ -216,10 +213,10 @@ fn draw_in(
     axes: &Axes<'_>,
     x_max: f64,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let height = Height::of(series, axes.scale);
+    let y_axis = YAxis::of(series, axes.scale);
     let x_step = (axes.x_step)(x_max);
-    let x_marks: Vec<f64> =
-        (0..).map(|mark| f64::from(mark) * x_step).take_while(|mark| *mark <= x_max + 1e-9).collect();
+    let x_ticks: Vec<f64> =
+        (0..).map(|tick| f64::from(tick) * x_step).take_while(|tick| *tick <= x_max + 1e-9).collect();
     let area = SVGBackend::with_string(svg, SIZE).into_drawing_area();
     let mut chart = ChartBuilder::on(&area)
         .margin(12)
@@ -227,8 +224,8 @@ fn draw_in(
         .x_label_area_size(42)
         .y_label_area_size(78)
         .build_cartesian_2d(
-            Marked { range: 0.0..x_max, marks: x_marks },
-            Marked { range: height.from..height.to, marks: height.marks.clone() },
+            TickedAxis { range: 0.0..x_max, ticks: x_ticks },
+            TickedAxis { range: y_axis.from..y_axis.to, ticks: y_axis.ticks.clone() },
         )?;
     chart
         .configure_mesh()
@@ -240,11 +237,11 @@ fn draw_in(
         .x_desc(axes.x_name)
         .y_desc(axes.y_name)
         .x_label_formatter(&|x| (axes.x_label)(*x))
-        .y_label_formatter(&|y| (axes.y_label)(height.value(*y)))
+        .y_label_formatter(&|y| (axes.y_label)(y_axis.value(*y)))
         .draw()?;
     for (line, colour) in series.iter().zip(COLOURS.iter().cycle()) {
         let style = colour.stroke_width(2);
-        let points: Vec<(f64, f64)> = line.points.iter().map(|(x, y)| (*x, height.at(*y))).collect();
+        let points: Vec<(f64, f64)> = line.points.iter().map(|(x, y)| (*x, y_axis.at(*y))).collect();
         match points[..] {
             // A line of one point would not be seen.
             [(x, y)] => chart.draw_series(LineSeries::new([(x, y), (x, y)], style).point_size(3))?,
@@ -263,12 +260,12 @@ mod tests {
     /// The numbers beside the y axis of a chart with these values, from the lowest on.
     fn labels(values: &[f64], scale: Scale) -> Vec<String> {
         let points = values.iter().enumerate().map(|(x, y)| (x as f64, *y)).collect();
-        let height = Height::of(&[Series { name: String::new(), points }], scale);
+        let y_axis = YAxis::of(&[Series { name: String::new(), points }], scale);
         let show = |y: f64| match scale {
             Scale::Counts => show_count(y.round() as u64),
             Scale::Decades => show_nanos(y as u64),
         };
-        height.marks.iter().map(|mark| show(height.value(*mark))).collect()
+        y_axis.ticks.iter().map(|tick| show(y_axis.value(*tick))).collect()
     }
 
     /// Danger: an axis with the same number twice, or with one alone, cannot be read.

@@ -1,13 +1,14 @@
-//! Two sets of runs against each other: by how much do they differ, and is it more than noise?
+//! `loadgen compare`: by how much two sets of runs differ, and whether that is more than noise. A *budget* is
+//! a limit from `--fail-if`, on a measurement or on its change.
 //!
-//! With at least four runs on both sides, a run is a sample. With fewer, blocks of five seconds of the runs are. Blocks of
-//! one run are not independent of each other, and what differs from run to run is not in them: the output says so, and
-//! budgets of changes are not checked by them unless that is asked for. The test is Mann and Whitney's U, two-sided: it
-//! asks nothing about how latencies are distributed. Several metrics are several chances to be wrong: their
-//! probabilities are corrected by Holm's method. Failures are not tested: one more is one more.
+//! With at least four runs on both sides, each run is a sample. With fewer, each block of 5 s is a sample.
+//! Blocks of one run are not independent, and miss the variation between runs. So the output warns of them,
+//! and budgets on changes use them only with `--by-blocks`. The test is the two-sided Mann-Whitney U test,
+//! which assumes no distribution of latencies. Holm's method corrects the p-values for testing several
+//! metrics. Counts of failures are not tested: any increase counts.
 
 use crate::{
-    output::report::{RECORDED, Report, SCHEMA},
+    output::report::{Latency, RECORDED, Report, SCHEMA},
     units::{duration, rate, show_count, show_nanos, three_digits},
 };
 use anyhow::{Context, bail, ensure};
@@ -21,14 +22,15 @@ mod ranks;
 
 pub(crate) use ranks::mann_whitney;
 
-/// Below this probability of equal distributions a difference counts as one.
+/// A difference with a lower p-value is significant.
 pub(crate) const SIGNIFICANT: f64 = 0.05;
-/// Runs on each side from which on runs are the samples: with three no difference, however large, is significant.
+/// With this many runs on each side, the runs are the samples. With three, no difference can be significant.
 const RUNS_ENOUGH: usize = 4;
-/// Seconds that make one sample where runs are too few: neighbours share what one second has met.
+/// The length of a sample if there are too few runs. Single seconds would be correlated with their
+/// neighbours.
 const BLOCK_SECONDS: u64 = 5;
 
-/// What is compared.
+/// A measurement that is compared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Metric {
     /// Successes a second.
@@ -68,23 +70,36 @@ impl Metric {
         }
     }
 
-    fn of(self, report: &Report) -> Option<f64> {
-        let latency = &report.total.response_ns;
-        Some(match self {
-            Self::Rate => report.total.rate,
-            Self::P50 => latency.p50 as f64,
-            Self::P99 => latency.p99 as f64,
-            Self::P999 => latency.p999 as f64,
-            Self::Max => latency.max as f64,
-            Self::Cpu => report.server_cpu_ns_per_operation?,
-            Self::Errors => report.total.failed as f64,
-            Self::Reconnects => report.losses.lost as f64,
-        })
+    /// Whether the metric counts failures. Such a metric is not tested for significance.
+    fn counts_failures(self) -> bool {
+        matches!(self, Self::Errors | Self::Reconnects)
     }
 
-    /// Whether this is a latency beyond `limit` for all who would have asked while there was no server. A closed loop
-    /// asks nothing then; in an open one what was due is in the measurements.
-    fn hides_halt(self, report: &Report, limit: f64) -> bool {
+    fn value_in(self, report: &Report) -> Option<f64> {
+        match self {
+            Self::Rate => Some(report.total.rate),
+            Self::Cpu => report.server_cpu_ns_per_operation,
+            Self::Errors => Some(report.total.failed as f64),
+            Self::Reconnects => Some(report.losses.lost as f64),
+            _ => self.latency_in(&report.total.response_ns),
+        }
+    }
+
+    /// `None` if the metric is not a latency.
+    fn latency_in(self, latency: &Latency) -> Option<f64> {
+        match self {
+            Self::P50 => Some(latency.p50 as f64),
+            Self::P99 => Some(latency.p99 as f64),
+            Self::P999 => Some(latency.p999 as f64),
+            Self::Max => Some(latency.max as f64),
+            Self::Rate | Self::Cpu | Self::Errors | Self::Reconnects => None,
+        }
+    }
+
+    /// Whether an outage would have pushed this latency above `limit`, had the load kept sending. A closed
+    /// loop sends nothing without a server, so its latencies omit the outage. Those of an open loop include
+    /// it.
+    fn hides_outage(self, report: &Report, limit: f64) -> bool {
         let tail = match self {
             Self::P50 => 0.5,
             Self::P99 => 0.01,
@@ -92,32 +107,22 @@ impl Metric {
             Self::Max => 0.0,
             Self::Rate | Self::Cpu | Self::Errors | Self::Reconnects => return false,
         };
-        let halt = report.losses.without_server_seconds;
-        report.load.loop_kind == "closed" && halt > tail * report.seconds && halt * 1e9 > limit
+        let outage = report.losses.without_server_seconds;
+        report.load.loop_kind == "closed" && outage > tail * report.seconds && outage * 1e9 > limit
     }
 
-    /// One sample for each block of counted seconds: their mean. What is left at the end is left out.
+    /// The mean of each block of measured seconds. An incomplete last block is left out.
     fn blocks(self, report: &Report) -> Vec<f64> {
-        let seconds: Vec<(u64, f64)> = report
-            .whole_seconds()
-            .filter_map(|second| {
-                let latency = &second.response_ns;
-                let value = match self {
-                    Self::Rate => second.succeeded as f64 / second.width as f64,
-                    Self::P50 => latency.p50 as f64,
-                    Self::P99 => latency.p99 as f64,
-                    Self::P999 => latency.p999 as f64,
-                    Self::Max => latency.max as f64,
-                    Self::Errors => second.failed as f64 / second.width as f64,
-                    Self::Cpu | Self::Reconnects => return None,
-                };
-                Some((second.width, value))
-            })
-            .collect();
         let (mut blocks, mut width, mut sum) = (Vec::new(), 0, 0.0);
-        for (seconds, value) in seconds {
-            width += seconds;
-            sum += value * seconds as f64;
+        for second in report.whole_seconds() {
+            let value = match self {
+                Self::Rate => Some(second.succeeded as f64 / second.width as f64),
+                Self::Errors => Some(second.failed as f64 / second.width as f64),
+                _ => self.latency_in(&second.response_ns),
+            };
+            let Some(value) = value else { continue };
+            width += second.width;
+            sum += value * second.width as f64;
             if width >= BLOCK_SECONDS {
                 blocks.push(sum / width as f64);
                 (width, sum) = (0, 0.0);
@@ -134,7 +139,7 @@ impl Metric {
     }
 }
 
-/// A limit of change, such as `p99>+10%`.
+/// A limit on a change, such as `p99>+10%`, or on a measurement, such as `p99>5ms`.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Budget {
     metric: Metric,
@@ -145,7 +150,13 @@ pub struct Budget {
     text: String,
 }
 
-/// Reads `p99>+10%`, `admin/s<-5%`, `p99>5ms` or `errors>0`.
+impl Budget {
+    fn is_exceeded_by(&self, value: f64) -> bool {
+        if self.above { value > self.limit } else { value < self.limit }
+    }
+}
+
+/// Reads `p99>+10%`, `ops/s<-5%`, `p99>5ms` or `errors>0`.
 pub fn budget(text: &str) -> Result<Budget, String> {
     let wrong = || {
         let names = Metric::ALL.map(Metric::name).join(", ");
@@ -184,20 +195,19 @@ pub fn budget(text: &str) -> Result<Budget, String> {
 
 /// One compared metric.
 #[derive(Clone, Debug)]
-pub struct Line {
-    /// Which.
-    pub metric: Metric,
+pub struct Comparison {
+    pub(crate) metric: Metric,
     /// Median of the first set.
     pub before: f64,
     /// Median of the second set.
     pub after: f64,
     /// Samples on each side: runs, or blocks of seconds where the runs are too few.
     pub samples: (usize, usize),
-    /// Probability that a difference like this is noise; `None` with too few samples, or where nothing is tested.
+    /// The p-value. `None` with too few samples, or if the metric is not tested.
     pub(crate) p: Option<f64>,
 }
 
-impl Line {
+impl Comparison {
     /// Change relative to the first set.
     pub fn change(&self) -> f64 {
         if self.before == 0.0 {
@@ -207,12 +217,7 @@ impl Line {
         }
     }
 
-    /// Whether its samples are held against each other. Failures are not: a server that fails more is worse.
-    fn is_tested(&self) -> bool {
-        !matches!(self.metric, Metric::Errors | Metric::Reconnects)
-    }
-
-    /// Whether a difference, however large, can be told from noise among `family` metrics.
+    /// Whether there are enough samples for any difference to be significant, if `family` metrics are tested.
     fn can_be_significant(&self, family: usize) -> bool {
         least_p(self.samples.0, self.samples.1) * (family as f64) < SIGNIFICANT
     }
@@ -220,7 +225,7 @@ impl Line {
 
 /// The probabilities of `lines` corrected by Holm's method: the least is multiplied by the number of tested metrics, the
 /// next by one less, and so on, each at least as large as the one before.
-pub(crate) fn holm(lines: &[&Line]) -> Vec<Option<f64>> {
+pub(crate) fn holm(lines: &[&Comparison]) -> Vec<Option<f64>> {
     let mut order: Vec<(usize, f64)> =
         lines.iter().enumerate().filter_map(|(at, line)| Some((at, line.p?))).collect();
     order.sort_by(|a, b| a.1.total_cmp(&b.1));
@@ -233,24 +238,21 @@ pub(crate) fn holm(lines: &[&Line]) -> Vec<Option<f64>> {
     corrected
 }
 
-/// The least probability that samples of these sizes can have: all of one side beneath all of the other.
+/// The lowest p-value for samples of these sizes. It occurs when the two sides do not overlap.
 fn least_p(n: usize, m: usize) -> f64 {
     if n < 3 || m < 3 {
         return 1.0;
     }
-    // 2 / (n + m over n)
+    // 2 / binomial(n + m, n)
     (1..=n).fold(2.0, |p, i| p * i as f64 / (m + i) as f64).min(1.0)
 }
 
-/// Runs on each side from which on a difference of one among `family` metrics can be significant.
+/// The fewest runs on each side with which a difference can be significant, if `family` metrics are tested.
 fn runs_needed(family: usize) -> usize {
     (RUNS_ENOUGH..).find(|runs| least_p(*runs, *runs) * (family as f64) < SIGNIFICANT).unwrap_or(RUNS_ENOUGH)
 }
 
 /// Reads the runs of a comma-separated list of files.
-///
-/// # Errors
-/// If a file is not a run of this schema.
 fn read(files: &str) -> anyhow::Result<Vec<(PathBuf, Report)>> {
     files
         .split(',')
@@ -266,10 +268,8 @@ fn read(files: &str) -> anyhow::Result<Vec<(PathBuf, Report)>> {
         .collect()
 }
 
-/// Reads both sets of runs, each a comma-separated list of files.
-///
-/// # Errors
-/// If a file is not a run of this schema, or is named twice: a run is no second sample of itself.
+/// Reads both sets of runs, each a comma-separated list of files. Fails if a file is not a report of this
+/// schema, or is named twice, which would count one run as two samples.
 pub(crate) fn read_both(before: &str, after: &str) -> anyhow::Result<(Vec<Report>, Vec<Report>)> {
     let (before, after) = (read(before)?, read(after)?);
     let mut seen = HashSet::new();
@@ -277,7 +277,6 @@ pub(crate) fn read_both(before: &str, after: &str) -> anyhow::Result<(Vec<Report
         ensure!(seen.insert(path), "{} is named twice; each run counts once", path.display());
     }
     let reports = |set: Vec<(PathBuf, Report)>| set.into_iter().map(|(_, report)| report).collect();
-    drop(seen);
     Ok((reports(before), reports(after)))
 }
 
@@ -296,37 +295,27 @@ fn read_one(file: &Path) -> anyhow::Result<Report> {
 }
 
 /// Compares two sets of runs.
-///
-/// # Errors
-/// If one of them is empty or they measured different loads.
-pub fn compare(before: &[Report], after: &[Report]) -> anyhow::Result<Vec<Line>> {
+pub fn compare(before: &[Report], after: &[Report]) -> anyhow::Result<Vec<Comparison>> {
     ensure!(!before.is_empty() && !after.is_empty(), "there is nothing to compare");
-    let runs = before.len().min(after.len()) >= RUNS_ENOUGH;
-    Ok(Metric::ALL
-        .into_iter()
-        .filter_map(|metric| {
-            let of = |set: &[Report]| set.iter().filter_map(|report| metric.of(report)).collect::<Vec<f64>>();
-            let (one, two) = (of(before), of(after));
-            if one.is_empty() || two.is_empty() {
-                return None;
-            }
-            let blocks =
-                |set: &[Report]| set.iter().flat_map(|report| metric.blocks(report)).collect::<Vec<f64>>();
-            let (first, second) =
-                if runs { (one.clone(), two.clone()) } else { (blocks(before), blocks(after)) };
-            let samples = (first.len(), second.len());
-            let p = if matches!(metric, Metric::Errors | Metric::Reconnects) {
-                None
-            } else {
-                mann_whitney(&first, &second)
-            };
-            Some(Line { metric, before: median(one), after: median(two), samples, p })
+    let runs_are_samples = before.len().min(after.len()) >= RUNS_ENOUGH;
+    let compare_metric = |metric: Metric| {
+        let values = |set: &[Report]| Vec::from_iter(set.iter().filter_map(|report| metric.value_in(report)));
+        let blocks = |set: &[Report]| Vec::from_iter(set.iter().flat_map(|report| metric.blocks(report)));
+        let [first, second] =
+            [before, after].map(|set| if runs_are_samples { values(set) } else { blocks(set) });
+        Some(Comparison {
+            metric,
+            before: median(values(before))?,
+            after: median(values(after))?,
+            samples: (first.len(), second.len()),
+            p: if metric.counts_failures() { None } else { mann_whitney(&first, &second) },
         })
-        .collect())
+    };
+    Ok(Metric::ALL.into_iter().filter_map(compare_metric).collect())
 }
 
-/// Whether the loads of all runs of two sets are alike; the differences if not.
-pub(crate) fn unlike(before: &[Report], after: &[Report]) -> Vec<String> {
+/// The settings in which the runs of both sets differ from each other.
+pub(crate) fn load_differences(before: &[Report], after: &[Report]) -> Vec<String> {
     type Aspect = (&'static str, fn(&Report) -> String);
     let aspects: [Aspect; 14] = [
         ("security", |run| format!("{:?}", run.load.security)),
@@ -348,22 +337,22 @@ pub(crate) fn unlike(before: &[Report], after: &[Report]) -> Vec<String> {
         ("being interrupted", |run| run.interrupted.to_string()),
     ];
     let mut differences = Vec::new();
-    for (what, of) in aspects {
-        let seen: BTreeSet<String> = before.iter().chain(after).map(of).collect();
+    for (name, value_of) in aspects {
+        let seen: BTreeSet<String> = before.iter().chain(after).map(value_of).collect();
         if seen.len() > 1 {
-            differences.push(format!("{what}: {}", seen.into_iter().collect::<Vec<_>>().join(" and ")));
+            differences.push(format!("{name}: {}", seen.into_iter().collect::<Vec<_>>().join(" and ")));
         }
     }
     differences
 }
 
 /// The lines as a table.
-pub(crate) fn show(lines: &[Line], runs: (usize, usize)) -> String {
+pub(crate) fn show(lines: &[Comparison], runs: (usize, usize)) -> String {
     let mut out = String::new();
-    let all: Vec<&Line> = lines.iter().collect();
+    let all: Vec<&Comparison> = lines.iter().collect();
     let corrected = holm(&all);
     let runs_are_samples = runs.0.min(runs.1) >= RUNS_ENOUGH;
-    let tested = lines.iter().filter(|line| line.is_tested()).count();
+    let tested = lines.iter().filter(|line| !line.metric.counts_failures()).count();
     let _ =
         writeln!(out, "{:<8}{:>14}{:>14}{:>10}  {:<8}{:<8}", "", "before", "after", "change", "p", "p Holm");
     for (line, corrected) in lines.iter().zip(&corrected) {
@@ -402,7 +391,7 @@ pub(crate) fn show(lines: &[Line], runs: (usize, usize)) -> String {
             runs_needed(tested.max(1))
         );
     }
-    for (line, _) in lines.iter().zip(&corrected).filter(|(line, _)| line.is_tested()) {
+    for line in lines.iter().filter(|line| !line.metric.counts_failures()) {
         if !line.can_be_significant(tested.max(1)) {
             let _ = writeln!(
                 out,
@@ -419,25 +408,21 @@ pub(crate) fn show(lines: &[Line], runs: (usize, usize)) -> String {
     out
 }
 
-/// The metrics whose changes these budgets limit, each once: those that are tested together.
-fn family<'a>(lines: &'a [Line], budgets: &[Budget]) -> Vec<&'a Line> {
-    let limited = |line: &&Line| budgets.iter().any(|budget| budget.relative && budget.metric == line.metric);
-    lines.iter().filter(|line| line.is_tested()).filter(limited).collect()
+/// The metrics that have a budget on their change. They are the family of tests that Holm's method corrects.
+fn family<'a>(lines: &'a [Comparison], budgets: &[Budget]) -> Vec<&'a Comparison> {
+    let limited =
+        |line: &&Comparison| budgets.iter().any(|budget| budget.relative && budget.metric == line.metric);
+    lines.iter().filter(|line| !line.metric.counts_failures()).filter(limited).collect()
 }
 
-/// Whether budgets of changes can be checked by so many runs.
-///
-/// # Errors
-/// If the samples would be blocks of seconds, which find differences between runs of one server, and nobody has asked for
-/// that.
+/// Fails if a budget on a change would be checked with blocks of seconds, unless `blocks_are_enough`. Blocks
+/// show differences even between two runs of one server.
 pub(crate) fn check_runs(
     runs: (usize, usize),
     budgets: &[Budget],
     blocks_are_enough: bool,
 ) -> anyhow::Result<()> {
-    let change = budgets
-        .iter()
-        .find(|budget| budget.relative && !matches!(budget.metric, Metric::Errors | Metric::Reconnects));
+    let change = budgets.iter().find(|budget| budget.relative && !budget.metric.counts_failures());
     if let Some(budget) = change {
         ensure!(
             blocks_are_enough || runs.0.min(runs.1) >= RUNS_ENOUGH,
@@ -451,11 +436,9 @@ pub(crate) fn check_runs(
     Ok(())
 }
 
-/// Whether these budgets can be exceeded at all.
-///
-/// # Errors
-/// If there are too few samples for any difference to be significant: a budget that nothing can exceed guards nothing.
-pub(crate) fn check_power(lines: &[Line], budgets: &[Budget]) -> anyhow::Result<()> {
+/// Fails if there are too few samples for any difference to be significant, because a budget could then never
+/// fail.
+pub(crate) fn check_power(lines: &[Comparison], budgets: &[Budget]) -> anyhow::Result<()> {
     let family = family(lines, budgets);
     for line in &family {
         let (n, m) = line.samples;
@@ -472,10 +455,8 @@ pub(crate) fn check_power(lines: &[Line], budgets: &[Budget]) -> anyhow::Result<
     Ok(())
 }
 
-/// Whether a single run can be held against these budgets, so that nobody learns it after the run.
-///
-/// # Errors
-/// If a budget compares two runs, or needs a measurement that the run will not have.
+/// Checks before a single run that it can evaluate these budgets. Fails if one compares two runs, or needs a
+/// measurement that the run will lack.
 pub(crate) fn check_alone(budgets: &[Budget], server_is_named: bool) -> anyhow::Result<()> {
     for budget in budgets {
         ensure!(
@@ -493,32 +474,29 @@ pub(crate) fn check_alone(budgets: &[Budget], server_is_named: bool) -> anyhow::
 }
 
 /// The budgets with absolute limits that a single run exceeds.
-///
-/// # Errors
-/// If a budget is relative: a single run has nothing to be compared with.
 pub fn exceeded_alone(report: &Report, budgets: &[Budget]) -> anyhow::Result<Vec<String>> {
     let mut failed = Vec::new();
     for budget in budgets {
         ensure!(!budget.relative, "`{}` compares two runs; use loadgen compare", budget.text);
-        let value = budget.metric.of(report).with_context(|| {
+        let value = budget.metric.value_in(report).with_context(|| {
             format!("`{}`: this run has no such measurement; the server's CPU time needs --pid", budget.text)
         })?;
-        let counts_failures = matches!(budget.metric, Metric::Errors | Metric::Reconnects);
-        if report.total.succeeded == 0 && !counts_failures {
+        if report.total.succeeded == 0 && !budget.metric.counts_failures() {
             failed.push(format!("{}: nothing was answered", budget.text));
-        } else if budget.metric.hides_halt(report, budget.limit) && budget.above {
-            let halt = report.losses.without_server_seconds;
-            failed.push(format!("{}: there was no server for {halt:.1} s", budget.text));
-        } else if if budget.above { value > budget.limit } else { value < budget.limit } {
+        } else if budget.metric.hides_outage(report, budget.limit) && budget.above {
+            let outage = report.losses.without_server_seconds;
+            failed.push(format!("{}: there was no server for {outage:.1} s", budget.text));
+        } else if budget.is_exceeded_by(value) {
             failed.push(format!("{}: it is {}", budget.text, budget.metric.show(value)));
         }
     }
     Ok(failed)
 }
 
-/// What is wrong with runs as a whole, so that no budget may hold: measurements of nothing look good.
-pub fn dead(before: &[Report], after: &[Report]) -> Vec<String> {
-    let of = |name: &str, set: &[Report]| {
+/// Describes the runs that have failed as a whole. No budget may pass with them, because a run without
+/// replies has good latencies.
+pub fn failed_runs(before: &[Report], after: &[Report]) -> Vec<String> {
+    let describe = |name: &str, set: &[Report]| {
         let why = |report: &Report| match report.failed() {
             None if report.total.succeeded == 0 => Some("nothing was answered"),
             why => why,
@@ -527,12 +505,12 @@ pub fn dead(before: &[Report], after: &[Report]) -> Vec<String> {
         each.filter_map(|(at, report)| Some(format!("run {} {name}: {}", at + 1, why(report)?)))
             .collect::<Vec<String>>()
     };
-    [of("before", before), of("after", after)].concat()
+    [describe("before", before), describe("after", after)].concat()
 }
 
-/// The budgets that are exceeded: changes by a significant difference (Holm's method over the metrics that budgets
-/// limit) or by any where significance cannot be told, measurements and failures by any.
-pub(crate) fn exceeded(lines: &[Line], budgets: &[Budget]) -> Vec<String> {
+/// The budgets that are exceeded. A change must also be significant after Holm's correction, unless it has no
+/// p-value. Absolute limits and counts of failures need no significance.
+pub(crate) fn exceeded(lines: &[Comparison], budgets: &[Budget]) -> Vec<String> {
     let family = family(lines, budgets);
     let corrected = holm(&family);
     let mut failed = Vec::new();
@@ -542,13 +520,12 @@ pub(crate) fn exceeded(lines: &[Line], budgets: &[Budget]) -> Vec<String> {
             continue;
         };
         let value = if budget.relative { line.change() } else { line.after };
-        let beyond = if budget.above { value > budget.limit } else { value < budget.limit };
         let p = family
             .iter()
             .zip(&corrected)
             .find(|(other, _)| budget.relative && other.metric == line.metric)
             .and_then(|(_, p)| *p);
-        if beyond && p.is_none_or(|p| p < SIGNIFICANT) {
+        if budget.is_exceeded_by(value) && p.is_none_or(|p| p < SIGNIFICANT) {
             failed.push(format!(
                 "{}: {} to {}{}",
                 budget.text,
@@ -561,10 +538,11 @@ pub(crate) fn exceeded(lines: &[Line], budgets: &[Budget]) -> Vec<String> {
     failed
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
+/// The middle value, or the mean of the two middle values. `None` if there are none.
+pub fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
-    let middle = values.len() / 2;
-    if values.len() % 2 == 1 { values[middle] } else { f64::midpoint(values[middle - 1], values[middle]) }
+    let upper = *values.get(values.len() / 2)?;
+    Some(if values.len() % 2 == 1 { upper } else { f64::midpoint(values[values.len() / 2 - 1], upper) })
 }
 
 #[cfg(test)]
@@ -600,7 +578,7 @@ mod tests {
     /// Holm (1979), checked against statsmodels' multipletests(method="holm").
     #[test]
     fn several_metrics_are_corrected_for() {
-        let line = |p| Line { metric: Metric::P99, before: 1.0, after: 2.0, samples: (9, 9), p };
+        let line = |p| Comparison { metric: Metric::P99, before: 1.0, after: 2.0, samples: (9, 9), p };
         let lines = [Some(0.01), Some(0.04), None, Some(0.03)].map(line);
         let corrected = holm(&lines.iter().collect::<Vec<_>>());
         let expected = [Some(0.03), Some(0.06), None, Some(0.06)];
@@ -609,8 +587,8 @@ mod tests {
         }
         // One of two budgets alone would fail; together with the other it is within chance.
         let two = [
-            Line { metric: Metric::P50, ..line(Some(0.03)) },
-            Line { metric: Metric::P99, ..line(Some(0.6)) },
+            Comparison { metric: Metric::P50, ..line(Some(0.03)) },
+            Comparison { metric: Metric::P99, ..line(Some(0.6)) },
         ];
         let budgets = ["p50>+10%", "p99>+10%"].map(|text| budget(text).unwrap());
         assert_eq!(exceeded(&two, &budgets[..1]).len(), 1);
@@ -620,7 +598,7 @@ mod tests {
     /// A check that cannot fail must say so instead of passing.
     #[test]
     fn a_budget_that_nothing_can_exceed_is_refused() {
-        let line = |metric, n| Line { metric, before: 1.0, after: 9.0, samples: (n, n), p: None };
+        let line = |metric, n| Comparison { metric, before: 1.0, after: 9.0, samples: (n, n), p: None };
         let budgets = ["p50>+10%", "p99>+10%", "errors>+0%"].map(|text| budget(text).unwrap());
         let lines = |n| [line(Metric::P50, n), line(Metric::P99, n), line(Metric::Errors, n)];
         let words = check_power(&lines(3), &budgets[..1]).unwrap_err().to_string();
@@ -635,11 +613,11 @@ mod tests {
 
     fn report() -> Report {
         use clap::Parser;
-        let line = crate::args::CommandLine::try_parse_from(["loadgen", "--writes", "1k/s", "--seed", "1"]);
+        let line = crate::args::Invocation::try_parse_from(["loadgen", "--writes", "1k/s", "--seed", "1"]);
         Report::new(&line.unwrap().run.settings().unwrap(), &crate::run::Outcome::default())
     }
 
-    /// Danger: the example that users copy can find nothing.
+    /// Danger: the README's example has too few runs to find any difference.
     #[test]
     fn the_example_of_the_readme_has_runs_enough_for_all_metrics() {
         let readme = include_str!("../../README.md");
@@ -678,11 +656,11 @@ mod tests {
         assert!(show(&lines, (1, 1)).contains("not independent"), "{}", show(&lines, (1, 1)));
     }
 
-    /// Danger: one run among many was another load.
+    /// Danger: one of the runs had another load.
     #[test]
     fn every_run_of_both_sides_must_be_alike() {
         let like = || vec![report(), report()];
-        assert_eq!(unlike(&like(), &like()), Vec::<String>::new());
+        assert_eq!(load_differences(&like(), &like()), Vec::<String>::new());
         let changes: [fn(&mut Report); 5] = [
             |run| run.load.depth = 3,
             |run| run.load.poisson = true,
@@ -696,8 +674,8 @@ mod tests {
         for change in changes {
             let mut set = like();
             change(&mut set[1]);
-            assert_eq!(unlike(&set, &like()).len(), 1);
-            assert_eq!(unlike(&like(), &set).len(), 1);
+            assert_eq!(load_differences(&set, &like()).len(), 1);
+            assert_eq!(load_differences(&like(), &set).len(), 1);
         }
     }
 
@@ -714,17 +692,17 @@ mod tests {
         assert!(words.contains("is named twice"), "{words}");
     }
 
-    /// Danger: a thousand failures more, in so few runs that they count as noise.
+    /// Danger: many more failures count as noise, because there are few runs.
     #[test]
     fn failures_need_no_significance() {
-        let errors = |p| Line { metric: Metric::Errors, before: 0.0, after: 3.0, samples: (3, 3), p };
+        let errors = |p| Comparison { metric: Metric::Errors, before: 0.0, after: 3.0, samples: (3, 3), p };
         assert_eq!(exceeded(&[errors(Some(1.0))], &[budget("errors>+0%").unwrap()]).len(), 1);
         assert_eq!(exceeded(&[errors(None)], &[budget("errors>0").unwrap()]).len(), 1);
     }
 
     #[test]
     fn budgets_read_as_written_and_fail_only_beyond_noise() {
-        let line = |p| Line { metric: Metric::P99, before: 100.0, after: 120.0, samples: (9, 9), p };
+        let line = |p| Comparison { metric: Metric::P99, before: 100.0, after: 120.0, samples: (9, 9), p };
         let ten = budget("p99>+10%").unwrap();
         assert_eq!(exceeded(&[line(Some(0.01))], std::slice::from_ref(&ten)).len(), 1);
         assert_eq!(exceeded(&[line(Some(0.5))], std::slice::from_ref(&ten)).len(), 0, "within noise");

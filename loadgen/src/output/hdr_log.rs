@@ -5,9 +5,6 @@ use hdrhistogram::serialization::{V2DeflateSerializer, interval_log::IntervalLog
 use std::time::{Duration, SystemTime};
 
 /// The log: one histogram of response times in nanoseconds per counted entry of the timeline.
-///
-/// # Errors
-/// If a histogram cannot be encoded.
 pub(crate) fn interval_log(timeline: &Timeline, begin: SystemTime) -> anyhow::Result<Vec<u8>> {
     let mut out = Vec::new();
     let mut serializer = V2DeflateSerializer::new();
@@ -17,13 +14,9 @@ pub(crate) fn interval_log(timeline: &Timeline, begin: SystemTime) -> anyhow::Re
         .with_max_value_divisor(1e6)
         .begin_log_with(&mut out, &mut serializer)?;
     for entry in timeline.entries().iter().filter(|entry| !entry.warmup) {
+        let [start, width] = [entry.second, entry.width].map(Duration::from_secs);
         writer
-            .write_histogram(
-                &entry.response()?,
-                Duration::from_secs(entry.second),
-                Duration::from_secs(entry.width),
-                None,
-            )
+            .write_histogram(&entry.response()?, start, width, None)
             .map_err(|error| anyhow::anyhow!("cannot encode a histogram: {error:?}"))?;
     }
     Ok(out)

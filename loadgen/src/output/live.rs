@@ -1,4 +1,4 @@
-//! What a run shows while it goes on: a bar and one changing line on a terminal, plain lines otherwise.
+//! The progress of a run: a bar with one changing line on a terminal, and otherwise a line for each second.
 
 use crate::{
     measure::{clock::SECOND, timeline::Second},
@@ -11,16 +11,17 @@ use std::io::{IsTerminal, Write};
 /// Shows a run on standard error.
 #[derive(Debug)]
 pub enum Live {
-    /// Nothing at all.
+    /// No output.
     Quiet,
     /// One line a second.
     Lines,
-    /// A bar that is drawn over.
+    /// A progress bar that is redrawn in place.
     Bar(ProgressBar),
 }
 
 impl Live {
-    /// What suits standard error; `seconds` is the length of the run, 0 if it is not known.
+    /// Chooses the display that suits standard error. `seconds` is the length of the run, or 0 if that is
+    /// unknown.
     pub fn new(quiet: bool, seconds: u64) -> Self {
         if quiet {
             return Self::Quiet;
@@ -33,7 +34,7 @@ impl Live {
         Self::Bar(ProgressBar::new(seconds).with_style(style))
     }
 
-    /// For one run with these settings.
+    /// The display for one run with these settings.
     pub fn of(settings: &Settings, quiet: bool) -> Self {
         Self::new(quiet, (settings.phases.warmup + settings.phases.duration).div_ceil(SECOND))
     }

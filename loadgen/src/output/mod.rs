@@ -1,4 +1,4 @@
-//! What a run shows: progress, the report, its charts and files, and the comparison of runs.
+//! The output of a run: progress, the report with its charts and files, and the comparison of runs.
 
 pub mod chart;
 pub mod compare;

@@ -1,10 +1,10 @@
-//! The report as one HTML file: everything inline, nothing loaded from anywhere.
+//! The report as one self-contained HTML file.
 
 use crate::{
     measure::facts::changes,
     output::{
         chart::{Axes, Scale, Series, draw, whole_step},
-        report::{Failure, Latency, OperationResult, RECORDED, Report, SecondResult},
+        report::{Failure, RECORDED, Report, SecondResult},
     },
     units::{show_count, show_nanos, three_digits},
 };
@@ -58,7 +58,7 @@ pub fn page(report: &Report) -> String {
     page.into_string() + "\n"
 }
 
-/// What fits on a line: how much of how many operations; what they are stands beneath it.
+/// The heading: the mix if it fits on a line, and otherwise its rate and its number of operations.
 fn title(report: &Report) -> String {
     let text = mix_text(report);
     if text.len() <= TITLE_CHARS {
@@ -76,16 +76,11 @@ fn title(report: &Report) -> String {
 }
 
 fn mix_text(report: &Report) -> String {
-    let parts: Vec<String> = report
-        .load
-        .mixes
-        .iter()
-        .map(|(mix, rate)| match rate {
-            Some(rate) => format!("{mix} at {}/s", show_count(*rate as u64)),
-            None => mix.clone(),
-        })
-        .collect();
-    parts.join(" + ")
+    let parts = report.load.mixes.iter().map(|(mix, rate)| match rate {
+        Some(rate) => format!("{mix} at {}/s", show_count(*rate as u64)),
+        None => mix.clone(),
+    });
+    Vec::from_iter(parts).join(" + ")
 }
 
 fn about(report: &Report) -> Html {
@@ -103,7 +98,7 @@ fn about(report: &Report) -> Html {
     let mix = mix_text(report);
     let machine = &report.machine;
     html! {
-        // Unless the heading has sent it.
+        // Show the mix unless it is already the heading.
         @if mix != title(report) { p.about.mix { (mix) } }
         p.about {
             (loop_text) " on " (load.connections) " connections to " (load.hosts)
@@ -162,12 +157,12 @@ fn verification(report: &Report) -> Html {
 }
 
 fn charts(report: &Report) -> Html {
-    let line = |name: &str, seconds: &[&SecondResult], of: &dyn Fn(&SecondResult) -> f64| Series {
+    let line = |name: &str, seconds: &[&SecondResult], value_of: &dyn Fn(&SecondResult) -> f64| Series {
         name: name.to_owned(),
-        points: seconds.iter().map(|second| (report.end_of(second), of(second))).collect(),
+        points: seconds.iter().map(|second| (report.end_of(second), value_of(second))).collect(),
     };
     let all: Vec<&SecondResult> = report.timeline.iter().collect();
-    // A second that is cut short by an end, or has no more than late answers, would show a drop that was none.
+    // The throughput chart omits incomplete seconds, and those after the end, which would look like a drop.
     let fraction = report.load.warmup_seconds.fract() > 0.0;
     let warmup = report.timeline.iter().filter(|s| s.warmup && !(fraction && s.second == 0));
     let whole: Vec<&SecondResult> = warmup.chain(report.whole_seconds()).collect();
@@ -187,9 +182,11 @@ fn charts(report: &Report) -> Html {
         x_step: |most| whole_step(most, 10),
     };
     let count_axes = |y_name| axes_of(y_name, y_count, Scale::Counts);
-    let a_second = |of: u64, second: &SecondResult| of as f64 / second.width as f64;
-    let throughput =
-        draw(&[line("answered", &whole, &|s| a_second(s.succeeded, s))], &count_axes("operations a second"));
+    let per_second = |count: u64, second: &SecondResult| count as f64 / second.width as f64;
+    let throughput = draw(
+        &[line("answered", &whole, &|s| per_second(s.succeeded, s))],
+        &count_axes("operations a second"),
+    );
     let latencies = [
         line("p50", &answered, &|s| s.response_ns.p50 as f64),
         line("p99", &answered, &|s| s.response_ns.p99 as f64),
@@ -197,8 +194,8 @@ fn charts(report: &Report) -> Html {
         line("max", &answered, &|s| s.response_ns.max as f64),
     ];
     let in_flight = draw(&[line("in flight", &all, &|s| s.in_flight as f64)], &count_axes("requests"));
-    // All of them: errors come last of all, when the timeout with a server is over.
-    let errors = draw(&[line("errors", &all, &|s| a_second(s.failed, s))], &count_axes("errors a second"));
+    // The error chart has all seconds, because timeouts are counted after the end of the measurement.
+    let errors = draw(&[line("errors", &all, &|s| per_second(s.failed, s))], &count_axes("errors a second"));
     html! {
         (section("Throughput over time", throughput))
         (section("Latency over time", draw(&latencies, &axes_of("response time", y_time, Scale::Decades))))
@@ -208,7 +205,7 @@ fn charts(report: &Report) -> Html {
     }
 }
 
-/// A heading and what is beneath it; without anything beneath it, a sentence.
+/// A heading with its chart, or with a note if there is no chart.
 fn section(heading: &str, chart: Option<Html>) -> Html {
     html! {
         h2 { (heading) }
@@ -219,7 +216,7 @@ fn section(heading: &str, chart: Option<Html>) -> Html {
     }
 }
 
-/// Operations with a curve of their own: as many as can be told apart.
+/// The most operations that get a curve of their own. More could not be told apart.
 const CURVES_LIMIT: usize = 5;
 
 /// Percentile curves: x counts nines, so that the tail has as much room as the rest.
@@ -245,7 +242,7 @@ fn curves(report: &Report) -> Html {
     let axes = Axes {
         x_name: "percentile",
         y_name: "latency",
-        x_label: &|x| three_nines(x),
+        x_label: &|x| percentile_label(x),
         y_label: &|y| show_nanos(y as u64),
         scale: Scale::Decades,
         x_step: |_| 1.0,
@@ -261,8 +258,8 @@ fn curves(report: &Report) -> Html {
     }
 }
 
-/// 1 is 90%, 2 is 99%.
-fn three_nines(nines: f64) -> String {
+/// The percentile with so many nines: 1 is 90%, 2 is 99%.
+fn percentile_label(nines: f64) -> String {
     let percent = 100.0 * (1.0 - 10_f64.powf(-nines));
     let digits = (nines - 1.5).ceil().clamp(0.0, 6.0) as usize;
     format!("{percent:.digits$}%")
@@ -282,16 +279,11 @@ fn table(heading: &str, columns: &[&str], rows: impl IntoIterator<Item = Vec<Str
 }
 
 fn operations(report: &Report) -> Html {
-    let row = |name: &str, result: &OperationResult, latency: &Latency| {
-        let counts = [result.succeeded, result.rate.round() as u64, result.failed].map(show_count);
-        let times = [latency.p50, latency.p90, latency.p99, latency.p999, latency.p9999, latency.max];
-        [name.to_owned()].into_iter().chain(counts).chain(times.map(show_nanos)).collect()
-    };
-    let mut rows: Vec<Vec<String>> =
-        report.operations.iter().map(|(name, result)| row(name, result, &result.response_ns)).collect();
-    rows.push(row("all", &report.total, &report.total.response_ns));
+    let mut rows: Vec<_> =
+        report.operations.iter().map(|(name, result)| result.cells(name, &result.response_ns)).collect();
+    rows.push(report.total.cells("all", &report.total.response_ns));
     if report.load.loop_kind == "open" {
-        rows.push(row("all, service time", &report.total, &report.total.service_ns));
+        rows.push(report.total.cells("all, service time", &report.total.service_ns));
     }
     let columns = ["operation", "count", "a second", "errors", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
     table("Operations", &columns, rows)
@@ -322,17 +314,18 @@ fn server(report: &Report) -> Html {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::report::Latency;
     use clap::Parser;
 
     #[test]
     fn nines_are_labelled_as_percentiles() {
-        let shown: Vec<String> = [0.0, 1.0, 2.0, 3.0, 4.0].iter().map(|x| three_nines(*x)).collect();
+        let shown: Vec<String> = [0.0, 1.0, 2.0, 3.0, 4.0].iter().map(|x| percentile_label(*x)).collect();
         assert_eq!(shown, ["0%", "90%", "99.0%", "99.90%", "99.990%"]);
     }
 
     fn report(mix: &str) -> Report {
         let words = ["loadgen", "--rate", "5k/s", "--mix", mix, "--warmup", "1500ms", "-d", "3500ms"];
-        let settings = crate::args::CommandLine::try_parse_from(words).unwrap().run.settings().unwrap();
+        let settings = crate::args::Invocation::try_parse_from(words).unwrap().run.settings().unwrap();
         let mut report = Report::new(&settings, &crate::run::Outcome::default());
         report.seconds = 3.5;
         let latency = Latency { p50: 400_000, p99: 900_000, ..report.total.response_ns.clone() };
@@ -360,8 +353,8 @@ mod tests {
         points.map(|points| points.split_whitespace().count()).max().unwrap()
     }
 
-    /// Danger: the errors of the last second, when timeout ends, are not in the chart; throughput seems to fall where
-    /// only the run ends.
+    /// Danger: the chart lacks the timeouts of the last second, or shows the end of the run as a drop in
+    /// throughput.
     #[test]
     fn each_chart_has_the_seconds_that_it_can_show() {
         let page = page(&report("set=1,get=2"));
@@ -374,7 +367,7 @@ mod tests {
         assert_eq!(points(&page, "Latency over time"), 6);
     }
 
-    /// A heading is a line, and says something.
+    /// Danger: a long mix fills the heading, or a heading has no content.
     #[test]
     fn headings_are_short_and_none_is_empty() {
         let mix = "create=1,create-seq=1,set=1,get=1,exists=1,children=1,delete=1,multi=1,ephemeral=1,sync=1";

@@ -1,7 +1,7 @@
-//! The results of a run as values: what the table, the JSON and the charts show.
+//! The report of a run: the values behind the table, the JSON and the charts.
 
 use crate::{
-    connection::client::{REQUEST_BYTES_USUAL, too_large},
+    connection::client::{REQUEST_BYTES_USUAL, TOO_LARGE},
     measure::{
         clock::{MILLISECOND, Nanos},
         facts::{Machine, ServerFacts},
@@ -22,16 +22,15 @@ pub(crate) const SCHEMA: &str = "loadgen-run/1";
 /// [`LoadFacts::keys`] of a replay.
 pub(crate) const RECORDED: &str = "recorded";
 
-/// Share of its threads' time from which on the generator is the bottleneck.
+/// The generator is the bottleneck if its threads are busy for more than this share of the time.
 const UTILISATION_MOST: f64 = 0.8;
-/// How late requests may leave (99th percentile) for reasons of the generator.
+/// The generator is also the bottleneck if it sends requests later than this, at the 99th percentile.
 const LAG_MOST: Nanos = 5 * MILLISECOND;
 
 /// Latencies in nanoseconds.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 pub struct Latency {
-    /// Smallest.
-    pub min: Nanos,
+    pub(crate) min: Nanos,
     /// Arithmetic mean.
     pub mean: f64,
     /// Median.
@@ -42,14 +41,13 @@ pub struct Latency {
     pub p99: Nanos,
     /// 99.9th percentile.
     pub p999: Nanos,
-    /// 99.99th percentile.
     pub(crate) p9999: Nanos,
     /// Largest.
     pub max: Nanos,
 }
 
 impl Latency {
-    /// The usual measurements of a histogram.
+    /// The statistics of a histogram.
     pub fn of(histogram: &Histogram<u64>) -> Self {
         let quantile = |q| histogram.value_at_quantile(q);
         Self {
@@ -65,7 +63,7 @@ impl Latency {
     }
 }
 
-/// One operation, or all together.
+/// The results of one kind of operation, or of all together.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 pub struct OperationResult {
     /// Answered successfully.
@@ -84,23 +82,32 @@ pub struct OperationResult {
     pub(crate) service_curve: Vec<(f64, Nanos)>,
 }
 
+impl OperationResult {
+    /// A row of the table of operations. `latency` is the response time or the service time.
+    pub(crate) fn cells(&self, name: &str, latency: &Latency) -> Vec<String> {
+        let counts = [self.succeeded, self.rate.round() as u64, self.failed].map(show_count);
+        let times = [latency.p50, latency.p90, latency.p99, latency.p999, latency.p9999, latency.max];
+        [name.to_owned()].into_iter().chain(counts).chain(times.map(show_nanos)).collect()
+    }
+}
+
 /// A kind of failure.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 pub struct Failure {
-    /// Of which operation.
+    /// The name of the operation.
     pub operation: String,
-    /// Code or reason.
+    /// The error code, or the reason why no reply came.
     pub name: String,
-    /// How often.
+    /// The number of such failures.
     pub count: u64,
 }
 
-/// One second of the run, or several of a long one.
+/// One second of the run. In a run of more than two hours, several seconds are merged.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 pub struct SecondResult {
-    /// Which is the first, from the begin of the warm-up.
+    /// The number of its first second, from the start of the warm-up.
     pub second: u64,
-    /// How many it covers: 1, in runs of more than two hours more.
+    /// The number of seconds that it covers.
     #[serde(default = "one")]
     pub width: u64,
     /// Belongs to the warm-up.
@@ -119,21 +126,21 @@ fn one() -> u64 {
     1
 }
 
-/// What `--verify` found.
+/// The result of `--verify`.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
 pub struct Verification {
-    /// Facts compared.
+    /// The number of checks.
     pub checks: u64,
-    /// By kind: how many, and examples.
+    /// The count and some examples of each kind of violation.
     pub violations: BTreeMap<String, (u64, Vec<String>)>,
 }
 
-/// Connections that were lost in the counted part or after it, and the server with them.
+/// The connections that were lost after the warm-up, and the outages of the server.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
 pub struct Losses {
     /// Established connections that were lost, whether or not something was in flight on them.
     pub lost: u64,
-    /// The same by reason.
+    /// The lost connections by reason.
     pub reasons: BTreeMap<String, u64>,
     /// Seconds of the counted part without a connection to any server.
     pub without_server_seconds: f64,
@@ -146,23 +153,22 @@ pub struct Losses {
 pub struct Report {
     /// [`SCHEMA`].
     pub(crate) schema: String,
-    /// Version of this program.
     pub(crate) loadgen_version: String,
-    /// What was asked for.
+    /// The description of the load.
     pub load: LoadFacts,
-    /// Where the generator ran.
+    /// The generator's machine.
     pub(crate) machine: Machine,
     /// `mntr` of the servers before the run.
     pub(crate) server_before: ServerFacts,
     /// `mntr` of the servers after it.
     pub server_after: ServerFacts,
-    /// Counted seconds.
+    /// The length of the measured part.
     pub seconds: f64,
     /// All operations together.
     pub total: OperationResult,
-    /// By name.
+    /// The results by the operation's name.
     pub operations: BTreeMap<String, OperationResult>,
-    /// Most frequent first.
+    /// The kinds of failure, most frequent first.
     pub failures: Vec<Failure>,
     /// Connections that were lost.
     #[serde(default)]
@@ -179,38 +185,36 @@ pub struct Report {
     pub client_utilisation: f64,
     /// How late requests left for reasons of the generator.
     pub(crate) schedule_lag_ns: Latency,
-    /// What `--verify` found.
+    /// The result of `--verify`.
     pub verification: Option<Verification>,
     /// Ended early.
     pub interrupted: bool,
-    /// What the reader must know before quoting the measurements.
+    /// Caveats that limit the meaning of the measurements.
     pub remarks: Vec<String>,
 }
 
-/// What was asked for.
+/// The description of the load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LoadFacts {
     /// Connect string.
     pub hosts: String,
-    /// Of `TLS`, `DIGEST-MD5` and `Kerberos` those that were spoken.
+    /// The mechanisms in use: `TLS`, and `DIGEST-MD5` or `Kerberos`.
     #[serde(default)]
     pub security: Vec<String>,
     /// `open` or `closed`.
     pub(crate) loop_kind: String,
     /// Mixes, each with its rate in an open loop.
     pub(crate) mixes: Vec<(String, Option<f64>)>,
-    /// Poisson arrivals.
-    pub poisson: bool,
-    /// Length of the warm-up.
+    pub(crate) poisson: bool,
     #[serde(default)]
     pub(crate) warmup_seconds: f64,
-    /// Sessions.
-    pub connections: usize,
-    /// In flight on each: number (closed) or limit (open).
+    pub(crate) connections: usize,
+    /// The requests in flight on each connection: their number in a closed loop, and their limit in an open
+    /// one.
     pub in_flight: usize,
     /// Smallest and largest value in bytes.
     pub value_bytes: (usize, usize),
-    /// Nodes.
+    /// The number of znodes that are read and set.
     pub znodes: u64,
     /// How keys are chosen.
     pub keys: String,
@@ -218,17 +222,16 @@ pub struct LoadFacts {
     pub depth: u32,
     /// Threads of the generator.
     pub cores: usize,
-    /// Random seed.
-    pub seed: u64,
+    pub(crate) seed: u64,
 }
 
 impl Report {
-    /// Puts the measurements together.
+    /// The report of a generated load.
     pub fn new(settings: &Settings, outcome: &Outcome) -> Self {
         Self::of(load_facts(settings), settings, outcome)
     }
 
-    /// The same for a load that the settings do not describe.
+    /// The report of a load that `settings` do not describe, such as a replay.
     pub(crate) fn of(load: LoadFacts, settings: &Settings, outcome: &Outcome) -> Self {
         let measured = &outcome.measured;
         let open_loop = load.loop_kind == "open";
@@ -240,17 +243,12 @@ impl Report {
             operations.insert(operation.name().to_owned(), result(record, seconds, open_loop));
         }
         let total = result(&all, seconds, open_loop);
-        // What was answered while the CPU time was counted, not what was due in it.
+        // CPU time is divided by the replies within the window, not by the requests that were due in it.
         let handled = (all.handled as f64).max(1.0);
-        let mut failures: Vec<Failure> = measured
-            .errors
-            .iter()
-            .map(|((operation, name), count)| Failure {
-                operation: operation.name().to_owned(),
-                name: name.clone(),
-                count: *count,
-            })
-            .collect();
+        let mut failures = Vec::new();
+        for ((operation, name), &count) in &measured.errors {
+            failures.push(Failure { operation: operation.name().to_owned(), name: name.clone(), count });
+        }
         failures.sort_by_key(|failure| std::cmp::Reverse(failure.count));
         let spent = &outcome.spent;
         let elapsed = spent.elapsed.max(1) as f64;
@@ -288,18 +286,19 @@ impl Report {
             interrupted: outcome.interrupted,
             remarks: outcome.errors.iter().chain(&measured.notes).cloned().collect(),
         };
-        report.remark(settings);
+        report.add_remarks(settings);
         report
     }
 
-    /// The whole seconds of the measured part: neither of the warm-up, nor cut short by the end, nor after it.
+    /// The complete seconds of the measured part.
     pub fn whole_seconds(&self) -> impl Iterator<Item = &SecondResult> {
         let first = self.timeline.iter().find(|second| !second.warmup).map_or(0, |second| second.second);
         let end = first + (self.seconds + 1e-6) as u64;
         self.timeline.iter().filter(move |second| !second.warmup && second.second + second.width <= end)
     }
 
-    /// When a second of the timeline ends, in seconds from the begin of the warm-up, whose first may be short.
+    /// The end of a timeline entry, in seconds from the start of the warm-up. The warm-up's first second may
+    /// be short.
     pub(crate) fn end_of(&self, second: &SecondResult) -> f64 {
         let warmup = self.load.warmup_seconds;
         (second.second + second.width) as f64 - (warmup.ceil() - warmup)
@@ -321,13 +320,13 @@ impl Report {
         }
     }
 
-    /// Whether the generator was too busy, or too late, for its measurements to be the server's.
+    /// Whether the generator was so busy or late that the results show its limit instead of the server's.
     pub(crate) fn generator_was_the_limit(&self) -> bool {
         self.client_utilisation > UTILISATION_MOST || self.schedule_lag_ns.p99 > LAG_MOST
     }
 
-    /// Says when the generator, not the server, set the measurements.
-    fn remark(&mut self, settings: &Settings) {
+    /// Adds the caveats, for example that the generator was the bottleneck.
+    fn add_remarks(&mut self, settings: &Settings) {
         let mut remarks = Vec::new();
         if self.interrupted {
             let ended = if self.total.succeeded + self.total.failed == 0 {
@@ -342,7 +341,7 @@ impl Report {
         let parts = if plan.pace.has(Operation::Multi) { plan.multi_parts } else { 1 };
         let (request_bytes, is_replay) = (self.load.value_bytes.1 * parts, self.load.keys == RECORDED);
         if self.total.failed > 0 && request_bytes > REQUEST_BYTES_USUAL && !is_replay {
-            remarks.push(format!("Requests were up to {request_bytes} bytes long, {}.", too_large()));
+            remarks.push(format!("Requests were up to {request_bytes} bytes long, {TOO_LARGE}."));
         }
         if self.client_utilisation > UTILISATION_MOST {
             let more_cores =
@@ -362,8 +361,9 @@ impl Report {
         match &settings.plan.pace {
             // A replay has no fixed rate, and no fixed number of requests in flight.
             _ if is_replay => {}
-            // What was due, not the rate of the command line: Poisson arrivals scatter about it. What was due last may
-            // be on its way when the part ends, for as long as an answer takes and for a twentieth at most.
+            // Compare with the requests that were due, because Poisson arrivals scatter around the nominal
+            // rate. Allow for the requests that are still in flight at the end: one median service time, and
+            // at most 5 %.
             Pace::Open { .. } => {
                 let wanted = (self.total.succeeded + self.total.failed) as f64 / self.seconds;
                 let on_its_way = (self.total.service_ns.p50 as f64 * 1e-9 / self.seconds).min(0.05);
@@ -375,9 +375,10 @@ impl Report {
                     ));
                 }
             }
-            // Of a session or a watch cycle only a part is one request: the law says nothing of their mixture.
+            // Little's law does not apply to a session or a watch cycle, because only a part of each is a
+            // timed request.
             pace if pace.has(Operation::Session) || pace.has(Operation::Watch) => {}
-            // Ended in its warm-up, or never answered: there is nothing to multiply.
+            // The run has no latency to check: it ended during its warm-up, or got no reply.
             Pace::Closed { .. } if self.total.succeeded == 0 => {}
             Pace::Closed { in_flight, .. } => {
                 let expected = (in_flight * settings.plan.connections) as f64;
@@ -397,29 +398,13 @@ impl Report {
     pub fn table(&self) -> String {
         let mut out = String::new();
         let columns = ["operation", "ops", "ops/s", "errors", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
-        let mut rows = vec![columns.map(str::to_owned)];
-        let mut row = |name: &str, of: &OperationResult, latency: &Latency| {
-            rows.push([
-                name.to_owned(),
-                show_count(of.succeeded),
-                show_count(of.rate.round() as u64),
-                show_count(of.failed),
-                show_nanos(latency.p50),
-                show_nanos(latency.p90),
-                show_nanos(latency.p99),
-                show_nanos(latency.p999),
-                show_nanos(latency.p9999),
-                show_nanos(latency.max),
-            ]);
-        };
-        for (name, result) in &self.operations {
-            row(name, result, &result.response_ns);
-        }
+        let mut rows = vec![columns.map(str::to_owned).to_vec()];
+        rows.extend(self.operations.iter().map(|(name, result)| result.cells(name, &result.response_ns)));
         if self.operations.len() > 1 {
-            row("total", &self.total, &self.total.response_ns);
+            rows.push(self.total.cells("total", &self.total.response_ns));
         }
         if self.load.loop_kind == "open" {
-            row("  service time", &self.total, &self.total.service_ns);
+            rows.push(self.total.cells("  service time", &self.total.service_ns));
         }
         let widths: Vec<usize> =
             (0..columns.len()).map(|at| rows.iter().map(|row| row[at].len()).max().unwrap_or(0)).collect();
@@ -430,23 +415,13 @@ impl Report {
             }
             out.push('\n');
         }
-        for failure in &self.failures {
-            let _ = writeln!(
-                out,
-                "error: {} {} x {}",
-                failure.operation,
-                failure.name,
-                show_count(failure.count)
-            );
+        for Failure { operation, name, count } in &self.failures {
+            let _ = writeln!(out, "error: {operation} {name} x {}", show_count(*count));
         }
         if let Some(cpu) = self.server_cpu_ns_per_operation {
             let memory = self.server_resident_bytes.unwrap_or(0) as f64 / 1e6;
-            let _ = writeln!(
-                out,
-                "server: {} us CPU per operation, {} MB resident",
-                three_digits(cpu / 1e3),
-                three_digits(memory)
-            );
+            let [cpu, memory] = [cpu / 1e3, memory].map(three_digits);
+            let _ = writeln!(out, "server: {cpu} us CPU per operation, {memory} MB resident");
         }
         let _ = writeln!(
             out,
@@ -455,19 +430,11 @@ impl Report {
             self.client_utilisation * 100.0
         );
         if let Some(found) = &self.verification {
-            let _ = writeln!(
-                out,
-                "verify: {} facts compared, {} kinds of violation",
-                show_count(found.checks),
-                found.violations.len()
-            );
+            let (checks, kinds) = (show_count(found.checks), found.violations.len());
+            let _ = writeln!(out, "verify: {checks} facts compared, {kinds} kinds of violation");
             for (kind, (count, examples)) in &found.violations {
-                let _ = writeln!(
-                    out,
-                    "VIOLATION: {kind}: {} times, such as {}",
-                    show_count(*count),
-                    examples.join("; ")
-                );
+                let (count, examples) = (show_count(*count), examples.join("; "));
+                let _ = writeln!(out, "VIOLATION: {kind}: {count} times, such as {examples}");
             }
         }
         for remark in &self.remarks {
@@ -478,7 +445,7 @@ impl Report {
 }
 
 impl Losses {
-    /// A sentence for each thing that a reader of measurements must know.
+    /// The remarks about lost connections and outages.
     fn show(&self, seconds: f64) -> Vec<String> {
         let mut out = Vec::new();
         if self.lost > 0 {
@@ -513,7 +480,8 @@ fn result(record: &OperationRecord, seconds: f64, open_loop: bool) -> OperationR
     }
 }
 
-/// Quantiles closer and closer to 1, as far as there are values to tell them apart.
+/// The points of a percentile curve: ten for each further nine, as in 0.9, 0.99 and 0.999, as far as the
+/// number of samples allows.
 fn curve(histogram: &Histogram<u64>) -> Vec<(f64, Nanos)> {
     const STEPS_A_NINE: u32 = 10;
     let nines_most = (histogram.len().max(1) as f64).log10().min(6.0);

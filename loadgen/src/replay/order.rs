@@ -1,5 +1,5 @@
-//! Which earlier writes a write must wait for: those of other links on the same znode, its parent or its
-//! children.
+//! Finds the earlier writes that a replayed write must wait for: those of other connections (*links*) on the
+//! same znode, its parent or its children.
 //!
 //! A write *changes* its znode, and a creation or deletion also *needs* the parent. Writes that only need a
 //! znode do not wait for each other, so siblings are created in parallel. A server keeps the order within one
@@ -11,19 +11,19 @@ use super::outline::{Edit, Effect, parent};
 use std::collections::{BTreeMap, HashMap};
 
 /// A link, and the number of a write. The numbers rise in the order of the log.
-pub(super) type Ticket = (usize, u64);
+pub(super) type WriteId = (usize, u64);
 
 #[derive(Default)]
-struct Users {
-    changer: Option<Ticket>,
-    /// Since the change: the last write of each link that needs the znode.
-    needers: BTreeMap<usize, u64>,
+struct ZnodeWrites {
+    last_change: Option<WriteId>,
+    /// For each link, its last write since `last_change` that needs the znode.
+    dependents: BTreeMap<usize, u64>,
 }
 
 #[derive(Default)]
 pub(super) struct WriteOrder {
     /// Has entries only for writes that are not answered yet.
-    znodes: HashMap<String, Users>,
+    znodes: HashMap<String, ZnodeWrites>,
     /// For each link, the last write of each other link that has deleted one of its ephemerals.
     deleters: HashMap<usize, BTreeMap<usize, u64>>,
 }
@@ -38,16 +38,16 @@ fn znodes(edits: &[Edit]) -> impl Iterator<Item = (&str, bool)> {
 
 impl WriteOrder {
     /// Adds a write, and returns those that must be answered before it is sent.
-    pub(super) fn enter(&mut self, (link, number): Ticket, edits: &[Edit]) -> Vec<Ticket> {
+    pub(super) fn enter(&mut self, (link, number): WriteId, edits: &[Edit]) -> Vec<WriteId> {
         let mut earlier = Vec::new();
         for (path, changes) in znodes(edits) {
-            let users = self.znodes.entry(path.to_owned()).or_default();
-            earlier.extend(users.changer);
+            let writes = self.znodes.entry(path.to_owned()).or_default();
+            earlier.extend(writes.last_change);
             if changes {
-                earlier.extend(std::mem::take(&mut users.needers));
-                users.changer = Some((link, number));
+                earlier.extend(std::mem::take(&mut writes.dependents));
+                writes.last_change = Some((link, number));
             } else {
-                users.needers.insert(link, number);
+                writes.dependents.insert(link, number);
             }
         }
         earlier.retain(|(other, _)| *other != link);
@@ -55,24 +55,24 @@ impl WriteOrder {
     }
 
     /// Records that a write deletes an ephemeral of the link `owner`.
-    pub(super) fn note_deleter(&mut self, (link, number): Ticket, owner: usize) {
+    pub(super) fn note_deleter(&mut self, (link, number): WriteId, owner: usize) {
         self.deleters.entry(owner).or_default().insert(link, number);
     }
 
     /// The further writes that a close of the link `owner` must wait for.
-    pub(super) fn take_deleters(&mut self, owner: usize) -> impl Iterator<Item = Ticket> {
+    pub(super) fn take_deleters(&mut self, owner: usize) -> impl Iterator<Item = WriteId> {
         self.deleters.remove(&owner).into_iter().flatten()
     }
 
     /// Removes a write that is answered.
-    pub(super) fn leave(&mut self, (link, number): Ticket, edits: &[Edit]) {
+    pub(super) fn leave(&mut self, (link, number): WriteId, edits: &[Edit]) {
         for (path, _) in znodes(edits) {
-            let Some(users) = self.znodes.get_mut(path) else { continue };
-            users.changer.take_if(|changer| *changer == (link, number));
-            if users.needers.get(&link) == Some(&number) {
-                users.needers.remove(&link);
+            let Some(writes) = self.znodes.get_mut(path) else { continue };
+            writes.last_change.take_if(|last_change| *last_change == (link, number));
+            if writes.dependents.get(&link) == Some(&number) {
+                writes.dependents.remove(&link);
             }
-            if users.changer.is_none() && users.needers.is_empty() {
+            if writes.last_change.is_none() && writes.dependents.is_empty() {
                 self.znodes.remove(path);
             }
         }
@@ -102,7 +102,7 @@ mod tests {
         let edit = |path: &str, effect| [Edit { path: path.to_owned(), effect }];
         for (number, (link, path, effect, expected)) in (0..).zip(story) {
             let earlier = order.enter((link, number), &edit(path, effect));
-            assert_eq!(earlier.iter().map(|ticket| ticket.1).collect::<Vec<_>>(), expected, "write {number}");
+            assert_eq!(earlier.iter().map(|write| write.1).collect::<Vec<_>>(), expected, "write {number}");
         }
         for (number, (link, path, effect, _)) in (0..).zip(story) {
             order.leave((link, number), &edit(path, effect));

@@ -1,8 +1,8 @@
-//! The source's tree without its values and ACLs, as the transactions change it. Neither can reach a server
-//! from here.
+//! An outline of the source's tree: its paths, value sizes and versions, as the transactions change them. It
+//! stores no values and no ACLs, so a replay cannot leak them to the target server.
 //!
-//! A snapshot of Apache's may already have the effects of later transactions. Applying those again repairs
-//! it:
+//! Apache's snapshots are fuzzy: they may already have the effects of later transactions. Applying those
+//! transactions again repairs the outline:
 //! 1. When a znode is created or deleted, it has no children. So any that the outline has are from later, and
 //!    are dropped: their own transactions follow.
 //! 2. A change to a missing znode, or below one, is ignored: the znode's deletion follows.
@@ -15,7 +15,7 @@ use zkfast_wire::{
     txn::{CreateTxnMode, SetDataTxn},
 };
 
-/// What a request does to its znode.
+/// The effect of a request on its znode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Effect {
     Create { bytes: usize, is_ephemeral: bool },
@@ -36,9 +36,9 @@ pub(super) struct Edit {
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct OutlineNode {
     pub(super) bytes: usize,
-    /// In the source.
+    /// The znode's version in the source.
     pub(super) version: i32,
-    /// The version in the source when the copy was created with version 0.
+    /// The source's version when the replay created its copy of the znode, which began at version 0.
     pub(super) first_version: i32,
     pub(super) children: usize,
     pub(super) owner: Option<SessionId>,
@@ -77,7 +77,7 @@ impl Outline {
         match entry {
             SnapshotEntry::Session { session, .. } => drop(self.sessions.insert(session)),
             SnapshotEntry::Node(StoredNode { path, data, stat, .. }) => {
-                // A session of server 255 looks like a TTL.
+                // The id of a session of server 255 has the same high byte as the owner of a TTL znode.
                 let has_ttls = !self.sessions.contains(&SessionId(stat.ephemeral_owner));
                 let owner = match Owner::decode(stat.ephemeral_owner, has_ttls) {
                     Owner::Session(session) => Some(session),
@@ -156,7 +156,7 @@ impl Outline {
         self.nodes.get_mut(parent)?.children -= 1;
         self.disown(path, node);
         if node.children > 0 {
-            // '0' follows '/'.
+            // This range has all descendants, because '0' follows '/' in ASCII.
             let below = format!("{path}/")..format!("{path}0");
             for (path, node) in self.nodes.extract_if(below, |_, _| true).collect::<Vec<_>>() {
                 self.disown(&path, node);

@@ -7,7 +7,7 @@
 use crate::{
     connection::{client::Client, hosts::Host},
     run::Settings,
-    workload::operation::put_delete,
+    workload::operation::{literal, put_delete},
 };
 use anyhow::{Context, ensure};
 use std::{
@@ -26,49 +26,49 @@ use zkfast_wire::{OpCode, SessionId, TxnHeader, Zxid};
 const LAG_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Fails if one of the servers uses `dirs`, whose logs are known to reach `known`. `path` names them for the
-/// user.
+/// Fails if one of the servers writes to `dirs`. The logs there are known to reach the zxid `known`. `path`
+/// is the source as the user named it.
 pub(super) fn refuse(settings: &Settings, path: &Path, dirs: &DataDirs, known: Zxid) -> anyhow::Result<()> {
     // A server that cannot be reached is reported by the run.
-    let marks = Vec::from_iter(settings.hosts.list.iter().filter_map(|host| Mark::leave(host, settings)));
+    let markers = Vec::from_iter(settings.hosts.list.iter().filter_map(|host| Marker::write(host, settings)));
     let (deadline, mut last) = (Instant::now() + LAG_MAX, known);
     loop {
         let mut found = None;
-        last =
-            scan(dirs, last, |session| found = found.or(marks.iter().find(|mark| mark.session == session)))
-                .with_context(|| format!("cannot read {}", dirs.logs.display()))?;
+        last = scan(dirs, last, |session| {
+            found = found.or(markers.iter().find(|marker| marker.session == session))
+        })
+        .with_context(|| format!("cannot read {}", dirs.logs.display()))?;
         ensure!(
             found.is_none(),
             "{} is the data directory of the server at {}, or of a member of its ensemble. No write was replayed. \
              Name a test server with --hosts host:port",
             path.display(),
-            found.map_or("", |mark| &mark.host.name)
+            found.map_or("", |marker| &marker.host.name)
         );
-        if marks.iter().all(|mark| mark.zxid <= last) || Instant::now() >= deadline {
+        if markers.iter().all(|marker| marker.zxid <= last) || Instant::now() >= deadline {
             return Ok(());
         }
         thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// A transaction that a server has just logged.
-struct Mark<'a> {
+/// A transaction that loadgen has just made a server log.
+struct Marker<'a> {
     host: &'a Host,
     session: SessionId,
     /// The transaction's zxid, or a later one.
     zxid: Zxid,
 }
 
-impl<'a> Mark<'a> {
-    fn leave(host: &'a Host, settings: &Settings) -> Option<Self> {
+impl<'a> Marker<'a> {
+    fn write(host: &'a Host, settings: &Settings) -> Option<Self> {
         let mut client = Client::connect(host, settings.timeout_ms).ok()?;
         let path = format!("{}/absent-{:x}", settings.plan.root, fastrand::u128(..));
         // If this fails, the log still has the start of the session.
-        let _ =
-            client.call(OpCode::Delete, |out| put_delete(out, |out| out.extend_from_slice(path.as_bytes())));
-        let mark = Self { host, session: client.welcome.session, zxid: client.last_zxid() };
+        let _ = client.call(OpCode::Delete, |out| put_delete(out, literal(&path)));
+        let marker = Self { host, session: client.granted.session, zxid: client.last_zxid() };
         client.close();
-        Some(mark)
+        Some(marker)
     }
 }
 

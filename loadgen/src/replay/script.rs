@@ -1,4 +1,6 @@
-//! Turns the source into cues for the sender: first the layout of the tree, then the logged writes.
+//! Turns the source into *cues* for the sender. A cue is one request, with its connection (its *link*) and
+//! its due time. The first cues create the initial tree (the *layout*), and the others repeat the logged
+//! writes.
 //!
 //! It runs on a thread of its own, and stays a bounded number of cues ahead of the sender. The cues depend on
 //! the source and the number of connections alone, so every server gets the same requests.
@@ -39,10 +41,10 @@ pub(super) struct Cue {
     pub(super) link: usize,
     /// Since the first transaction of the period, by the source's clock.
     pub(super) offset_ms: u64,
-    /// How much of the layout, or of the period, precedes it.
+    /// The progress through the layout, or through the period, for the progress line.
     pub(super) percent: u64,
     pub(super) action: Action,
-    /// The other links whose ephemerals it deletes.
+    /// The other links whose ephemerals this cue deletes.
     pub(super) owners: Vec<usize>,
 }
 
@@ -55,34 +57,35 @@ impl Cue {
         }
     }
 
-    /// The memory that it takes.
+    /// The cue's size in memory.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>() + self.edits().iter().map(|edit| size_of::<Edit>() + edit.path.len()).sum::<usize>()
     }
 }
 
-/// Which link each logged session uses.
-struct Seats {
+/// Assigns each logged session to a link. Sessions share links if there are too few.
+struct LinkAssignment {
     links: HashMap<SessionId, usize>,
-    /// Of each link: its sessions, and the turn at which that number last changed.
+    /// For each link: its number of sessions, and the value of `changes` when that number last changed.
     uses: Vec<(usize, u64)>,
-    /// The same with the link, in the order of choice. A link that has just been closed is chosen last.
+    /// The entries of `uses` with their links. The first is chosen next, so a link that was just closed is
+    /// chosen last.
     ranking: BTreeSet<((usize, u64), usize)>,
-    turn: u64,
+    changes: u64,
 }
 
-impl Seats {
+impl LinkAssignment {
     fn new(connections: usize) -> Self {
         let ranking = (1..=connections).map(|link| ((0, 0), link)).collect();
-        Self { links: HashMap::new(), uses: vec![(0, 0); connections + 1], ranking, turn: 0 }
+        Self { links: HashMap::new(), uses: vec![(0, 0); connections + 1], ranking, changes: 0 }
     }
 
     fn link(&self, session: SessionId) -> usize {
         self.links.get(&session).copied().unwrap_or(OWN_LINK)
     }
 
-    /// Returns the session's link if that must be opened.
-    fn take(&mut self, session: SessionId) -> Option<usize> {
+    /// Assigns a link to a new session. Returns the link if it must be opened first.
+    fn assign(&mut self, session: SessionId) -> Option<usize> {
         let &((sessions, _), link) = self.ranking.first().filter(|_| !self.links.contains_key(&session))?;
         self.links.insert(session, link);
         self.set(link, sessions + 1);
@@ -90,33 +93,33 @@ impl Seats {
     }
 
     /// Returns whether the session was the last on its link.
-    fn leave(&mut self, session: SessionId) -> bool {
+    fn release(&mut self, session: SessionId) -> bool {
         let Some(link) = self.links.remove(&session) else { return false };
         self.set(link, self.uses[link].0 - 1);
         self.uses[link].0 == 0
     }
 
     fn set(&mut self, link: usize, sessions: usize) {
-        self.turn += 1;
+        self.changes += 1;
         self.ranking.remove(&(self.uses[link], link));
-        self.uses[link] = (sessions, self.turn);
+        self.uses[link] = (sessions, self.changes);
         self.ranking.insert((self.uses[link], link));
     }
 }
 
-/// What the report says about the source.
+/// Facts about the source for the report.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct ScriptFacts {
-    /// In the layout.
+    /// The znodes of the layout.
     pub(super) znodes: u64,
     /// The shortest and the longest value that was sent.
     pub(super) value_bytes: Option<(usize, usize)>,
-    /// Open at the same time.
+    /// The most sessions that were open at the same time.
     pub(super) sessions_max: usize,
 }
 
 struct Script {
-    seats: Seats,
+    assignment: LinkAssignment,
     facts: ScriptFacts,
     offset_ms: u64,
     percent: u64,
@@ -137,7 +140,7 @@ pub(super) fn write(
     let mut outline = Outline::new();
     source.snapshot(|entry| outline.load(entry))?;
     let mut script = Script {
-        seats: Seats::new(connections),
+        assignment: LinkAssignment::new(connections),
         facts: ScriptFacts::default(),
         offset_ms: 0,
         percent: 0,
@@ -169,11 +172,11 @@ pub(super) fn write(
         "the logs in {} were purged or cut during the replay; replay a copy of them",
         source.path.display()
     );
-    script.hand_over();
+    script.send_batch();
     Ok((outline, script.facts))
 }
 
-/// Applies a transaction that has succeeded, and returns what repeats it.
+/// Applies a successful transaction to the outline, and returns the action that repeats it.
 fn apply(outline: &mut Outline, session: SessionId, txn: &Txn<'_>) -> Option<Action> {
     match txn {
         Txn::CreateSession { .. } => outline.sessions.insert(session).then_some(Action::Open),
@@ -194,7 +197,7 @@ impl Script {
         for (path, node) in &mut outline.nodes {
             node.first_version = node.version;
             let effect = Effect::Create { bytes: node.bytes, is_ephemeral: node.owner.is_some() };
-            let link = node.owner.map_or(OWN_LINK, |owner| self.seats.link(owner));
+            let link = node.owner.map_or(OWN_LINK, |owner| self.assignment.link(owner));
             self.percent = self.facts.znodes * 100 / count;
             self.facts.znodes += 1;
             self.push(link, Action::Single(Edit { path: path.clone(), effect }));
@@ -203,11 +206,11 @@ impl Script {
     }
 
     fn play(&mut self, header: &TxnHeader, action: Option<Action>) {
-        let link = self.seats.link(header.session);
+        let link = self.assignment.link(header.session);
         match action {
             None => {}
             Some(Action::Open) => self.open(header.session),
-            Some(Action::Close(edits)) => match self.seats.leave(header.session) {
+            Some(Action::Close(edits)) => match self.assignment.release(header.session) {
                 true => self.push(link, Action::Close(edits)),
                 false => edits.into_iter().for_each(|edit| self.push(link, Action::Single(edit))),
             },
@@ -216,17 +219,17 @@ impl Script {
     }
 
     fn open(&mut self, session: SessionId) {
-        if let Some(link) = self.seats.take(session) {
+        if let Some(link) = self.assignment.assign(session) {
             self.push(link, Action::Open);
         }
-        self.facts.sessions_max = self.facts.sessions_max.max(self.seats.links.len());
+        self.facts.sessions_max = self.facts.sessions_max.max(self.assignment.links.len());
     }
 
     fn push(&mut self, link: usize, action: Action) {
         let mut cue =
             Cue { link, offset_ms: self.offset_ms, percent: self.percent, action, owners: Vec::new() };
         let owner_of = |edit: &Edit| match edit.effect {
-            Effect::Delete { owner } => self.seats.links.get(&owner?).copied(),
+            Effect::Delete { owner } => self.assignment.links.get(&owner?).copied(),
             _ => None,
         };
         cue.owners = cue.edits().iter().filter_map(owner_of).filter(|owner| *owner != link).collect();
@@ -239,11 +242,11 @@ impl Script {
         self.batch_bytes += cue.bytes();
         self.batch.push(cue);
         if self.batch_bytes >= BATCH_BYTES {
-            self.hand_over();
+            self.send_batch();
         }
     }
 
-    fn hand_over(&mut self) {
+    fn send_batch(&mut self) {
         let batch = mem::take(&mut self.batch);
         self.batch_bytes = 0;
         self.out.take_if(|out| out.send(batch).is_err());

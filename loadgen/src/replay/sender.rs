@@ -1,10 +1,11 @@
-//! The load that sends a script's cues, each when it is due and the writes that it depends on are answered.
+//! The load of a replay. It sends the script's requests (its *cues*), each when it is due and the writes that
+//! it depends on are answered.
 //!
 //! A cue is *admitted* when it is due, and then waits in its link's queue. That wait counts as response time.
 //! While the queues are full, no cue is admitted, and the cues that become due count that wait too.
 
 use super::{
-    order::{Ticket, WriteOrder},
+    order::{WriteId, WriteOrder},
     outline::{Edit, Effect},
     script::{Action, Cue},
 };
@@ -12,7 +13,7 @@ use crate::{
     connection::{
         client::REQUEST_BYTES_USUAL,
         engine::{Links, Load, Loss, Turn},
-        link::{Ask, InFlight, Link, Phase, Session},
+        link::{InFlight, Link, Phase, RequestSpec, Session},
         reply::RawReply,
     },
     measure::{
@@ -37,7 +38,7 @@ use std::{
         mpsc::{Receiver, TryRecvError},
     },
 };
-use zkfast_wire::{Acl, ErrorCode, OpCode, Zxid, watch::WatcherEvent};
+use zkfast_wire::{Acl, ErrorCode, OpCode};
 
 /// Memory of the admitted cues: about 10,000 with short paths.
 const QUEUED_BYTES_LIMIT: usize = 3 << 19;
@@ -48,12 +49,12 @@ const UNSENT_BYTES_LIMIT: usize = 64 << 10;
 /// How long sessions may take to be closed at the end.
 const LEAVE_TIMEOUT: Nanos = 5 * SECOND;
 /// How often Ctrl-C and the end of a second are checked.
-const LOOK_EVERY: Nanos = 50 * MILLISECOND;
+const CHECK_EVERY: Nanos = 50 * MILLISECOND;
 
 /// What the sender and the main thread share, besides [`Shared`].
 #[derive(Default)]
 pub(super) struct Signals {
-    /// Of the last admitted cue.
+    /// The progress, as of the last admitted cue.
     pub(super) percent: AtomicU64,
     /// Every cue is answered.
     pub(super) is_complete: AtomicBool,
@@ -64,15 +65,19 @@ pub(super) struct Signals {
 enum Stage {
     LayingOut(Recorder),
     Playing(Recorder),
+    /// The sessions stay open, so that their ephemerals can be read back.
     Holding,
-    Leaving { until: Nanos },
+    /// The sessions are being closed.
+    Leaving {
+        until: Nanos,
+    },
 }
 
 struct Queued {
     cue: Cue,
     number: u64,
     /// The writes that it still waits for.
-    earlier: Vec<Ticket>,
+    earlier: Vec<WriteId>,
     intended: Nanos,
     sent: Nanos,
 }
@@ -81,7 +86,7 @@ struct Queued {
 #[derive(Default)]
 struct Backlog {
     queue: VecDeque<Queued>,
-    /// So many at the front are sent.
+    /// The number of cues at the front of `queue` that were sent.
     sent: usize,
     /// The number of the last answered cue.
     answered: u64,
@@ -93,8 +98,8 @@ struct Backlog {
 pub(super) struct CueSender {
     shared: Arc<Shared>,
     signals: Arc<Signals>,
-    /// Takes the place of the source's root.
-    top: String,
+    /// The znode that takes the place of the source's root.
+    replay_root: String,
     /// A multiple of the recorded pace; `None` admits every cue at once.
     speed: Option<f64>,
     /// The replay ends if cues wait for so long without any answer.
@@ -119,7 +124,7 @@ pub(super) struct CueSender {
 impl CueSender {
     pub(super) fn new(
         (shared, signals): (Arc<Shared>, Arc<Signals>),
-        top: String,
+        replay_root: String,
         speed: Option<f64>,
         stall_timeout: Nanos,
         links: usize,
@@ -129,7 +134,7 @@ impl CueSender {
         Self {
             shared,
             signals,
-            top,
+            replay_root,
             speed,
             stall_timeout,
             stage: Stage::LayingOut(recorder),
@@ -148,7 +153,7 @@ impl CueSender {
         }
     }
 
-    /// Admits the cues that are due. Returns when to look again, or `None` after the last cue.
+    /// Admits the cues that are due. Returns the time for the next call, or `None` after the last cue.
     fn admit(&mut self, now: Nanos) -> Option<Nanos> {
         loop {
             let Some(cue) = self.batch.front() else {
@@ -171,7 +176,8 @@ impl CueSender {
                 return Some(intended);
             }
             let is_begin = matches!(cue.action, Action::Begin);
-            if self.queued_bytes >= if is_begin { 1 } else { QUEUED_BYTES_LIMIT } {
+            // The measurement begins only when the whole layout is answered.
+            if (is_begin && self.queued_bytes > 0) || self.queued_bytes >= QUEUED_BYTES_LIMIT {
                 self.was_full = !is_begin;
                 return Some(Nanos::MAX);
             }
@@ -182,7 +188,7 @@ impl CueSender {
                 continue;
             }
             if let (Stage::Playing(recorder), Some(_), false) = (&mut self.stage, self.speed, self.was_full) {
-                recorder.lag.saturating_record((now - intended).max(1));
+                recorder.lag(now - intended);
             }
             if self.queued_bytes == 0 {
                 self.progress_at = now;
@@ -227,9 +233,14 @@ impl CueSender {
             }
             let link = &links.all[index];
             let has_room = link.is_ready() && at < IN_FLIGHT_LIMIT && link.unsent() < UNSENT_BYTES_LIMIT;
-            let ask =
-                |op| Ask { op, operation: operation(&next.cue), key: 0, note: 0, intended: next.intended };
-            let (top, filler) = (&self.top, &mut self.filler);
+            let spec = |op| RequestSpec {
+                op,
+                operation: operation(&next.cue),
+                key: 0,
+                note: 0,
+                intended: next.intended,
+            };
+            let (replay_root, filler) = (&self.replay_root, &mut self.filler);
             match &next.cue.action {
                 Action::Open if at == 0 => {
                     links.all[index].session = Session::default();
@@ -241,12 +252,14 @@ impl CueSender {
                 Action::Single(edit) if has_room => {
                     links
                         .for_writing(index)
-                        .request(now, ask(op_code(edit)), |out| put_edit(out, top, edit, filler));
+                        .request(now, spec(op_code(edit)), |out| put_edit(out, replay_root, edit, filler));
                 }
                 Action::Multi(edits) if has_room => {
-                    links.for_writing(index).request(now, ask(OpCode::Multi), |out| {
+                    links.for_writing(index).request(now, spec(OpCode::Multi), |out| {
                         for edit in edits {
-                            put_multi_part(out, op_code(edit), |out| put_edit(out, top, edit, filler));
+                            put_multi_part(out, op_code(edit), |out| {
+                                put_edit(out, replay_root, edit, filler)
+                            });
                         }
                         put_multi_end(out);
                     })
@@ -280,20 +293,16 @@ impl CueSender {
         }
         match (&mut self.stage, failure) {
             (Stage::Playing(recorder), None) => {
-                recorder.success(
-                    operation(&cue),
-                    if self.speed.is_some() { intended } else { sent },
-                    sent,
-                    now,
-                );
+                let intended = if self.speed.is_some() { intended } else { sent };
+                recorder.success(operation(&cue), intended, sent, now);
             }
             (Stage::Playing(recorder), Some(name)) => {
                 recorder.failure(operation(&cue), name, intended);
-                recorder.note(format!("Cannot write {}.", describe_failure(&cue, &self.top, name)));
+                recorder.note(format!("Cannot write {}.", describe_failure(&cue, &self.replay_root, name)));
             }
-            (_, Some(name)) => {
-                self.shared.fail(format!("cannot lay out {}", describe_failure(&cue, &self.top, name)))
-            }
+            (_, Some(name)) => self
+                .shared
+                .fail(format!("cannot lay out {}", describe_failure(&cue, &self.replay_root, name))),
             (_, None) => {}
         }
     }
@@ -305,12 +314,12 @@ impl CueSender {
             self.send(links, index, now);
         }
         if let Stage::Playing(recorder) = &mut self.stage {
-            recorder.tick(now, || self.in_flight);
+            recorder.tick(now, self.in_flight);
         }
         let is_complete = next.is_none() && self.queued_bytes == 0 && !is_stopped;
         let is_stalled = self.queued_bytes > 0 && now.saturating_sub(self.progress_at) > self.stall_timeout;
         if is_stalled {
-            self.give_up();
+            self.fail_stalled();
         }
         if is_complete || is_stalled || is_stopped {
             self.signals.is_complete.store(is_complete, Ordering::Release);
@@ -321,10 +330,10 @@ impl CueSender {
                 self.measured = recorder.finish();
             }
         }
-        Turn::Until(next.unwrap_or(Nanos::MAX).min(now + LOOK_EVERY))
+        Turn::Until(next.unwrap_or(Nanos::MAX).min(now + CHECK_EVERY))
     }
 
-    fn give_up(&mut self) {
+    fn fail_stalled(&mut self) {
         let why = format!(
             "no server has answered for {} s. Check that the servers run, and that their maxClientCnxns is above \
              --connections",
@@ -357,11 +366,11 @@ impl Load for CueSender {
     }
 
     fn ready(&mut self, link: &mut Link, now: Nanos) {
-        self.shared.presence.came(now);
+        self.shared.presence.connected(now);
         if matches!(self.stage, Stage::Leaving { .. }) {
             link.close_session(now, now, now);
         } else if self.is_sending() && self.backlogs[link.index].sent > 0 {
-            // Nothing but the opening is sent on a link without a connection.
+            // A link without a connection can only have sent the cue that opens its session.
             self.complete(link, None, now);
         } else {
             self.runnable.push(link.index);
@@ -382,8 +391,6 @@ impl Load for CueSender {
         }
     }
 
-    fn event(&mut self, _link: &mut Link, _zxid: Zxid, _event: &WatcherEvent<'_>, _now: Nanos) {}
-
     fn lost(&mut self, link: &mut Link, was_ready: bool, why: &Loss, now: Nanos) {
         if was_ready {
             self.shared.presence.lost(now);
@@ -400,17 +407,17 @@ impl Load for CueSender {
 }
 
 /// The path of a cue that has failed with `name`, and the likely cause if that is its size.
-fn describe_failure(cue: &Cue, top: &str, name: &str) -> String {
-    let path = format!("{top}{}", cue.edits().first().map_or("", |edit| &edit.path));
+fn describe_failure(cue: &Cue, replay_root: &str, name: &str) -> String {
+    let path = format!("{replay_root}{}", cue.edits().first().map_or("", |edit| &edit.path));
     let mut body = Vec::new();
     for edit in cue.edits() {
-        put_multi_part(&mut body, op_code(edit), |out| put_edit(out, top, edit, &mut Vec::new()));
+        put_multi_part(&mut body, op_code(edit), |out| put_edit(out, replay_root, edit, &mut Vec::new()));
     }
     if body.len() <= REQUEST_BYTES_USUAL || matches!(cue.action, Action::Close(_)) {
         return format!("{path:?}: {name}");
     }
     format!(
-        "{path:?}: {name}. With {top} before each path, the request has about {} bytes. Raise the server's \
+        "{path:?}: {name}. With {replay_root} before each path, the request has about {} bytes. Raise the server's \
          jute.maxbuffer above that",
         body.len()
     )
@@ -441,9 +448,9 @@ fn op_code(edit: &Edit) -> OpCode {
 }
 
 /// The body of a request: with filler for the value, the open ACL, and any version.
-fn put_edit(out: &mut Vec<u8>, top: &str, edit: &Edit, filler: &mut Vec<u8>) {
+fn put_edit(out: &mut Vec<u8>, replay_root: &str, edit: &Edit, filler: &mut Vec<u8>) {
     let path = |out: &mut Vec<u8>| {
-        out.extend_from_slice(top.as_bytes());
+        out.extend_from_slice(replay_root.as_bytes());
         out.extend_from_slice(edit.path.as_bytes());
     };
     if let Effect::Create { bytes, .. } | Effect::Set { bytes } = edit.effect {
@@ -451,12 +458,8 @@ fn put_edit(out: &mut Vec<u8>, top: &str, edit: &Edit, filler: &mut Vec<u8>) {
     }
     match edit.effect {
         Effect::Create { bytes, is_ephemeral } => {
-            put_create(
-                out,
-                path,
-                &filler[..bytes],
-                if is_ephemeral { Mode::Ephemeral } else { Mode::Persistent },
-            );
+            let mode = if is_ephemeral { Mode::Ephemeral } else { Mode::Persistent };
+            put_create(out, path, &filler[..bytes], mode);
         }
         Effect::Set { bytes } => put_set(out, path, &filler[..bytes]),
         Effect::SetAcl => {

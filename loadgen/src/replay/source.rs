@@ -23,7 +23,7 @@ use zkfast_storage::{
 };
 use zkfast_wire::{Txn, TxnHeader, Zxid};
 
-/// The busiest period is found to this fraction of its length.
+/// The start of the busiest period is exact to 1/1000 of its length.
 const SLICES: u128 = 1000;
 
 enum Files {
@@ -37,8 +37,8 @@ pub(super) struct Source {
     files: Files,
     /// The snapshot has every transaction through this one.
     base: Zxid,
-    /// The snapshot has no trace of a later transaction. Apache applies transactions while it writes a
-    /// snapshot.
+    /// The snapshot has no effect of a transaction after this one. It may have effects of those after `base`,
+    /// because Apache applies transactions while it writes a snapshot.
     exact_from: Zxid,
 }
 
@@ -223,7 +223,7 @@ impl Source {
     }
 }
 
-/// A sliding window over the log, in at most [`SLICES`] slices.
+/// Finds the busiest period with a sliding window over the log, which is kept in at most [`SLICES`] slices.
 struct Survey {
     length_ms: i64,
     slice_ms: i64,

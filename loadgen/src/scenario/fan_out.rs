@@ -1,12 +1,12 @@
-//! Many sessions watch one node; one of them changes it; each reads it again, which leaves the next watch: as soon as it
-//! is told, as clients do, or when all have been told, which shows the events alone.
+//! The fan-out scenarios: many sessions watch one znode. In each *round*, one session changes the znode, and
+//! every session gets the event and reads the znode again, which sets its next watch.
 //!
-//! Measured per round: from the set to each event, to the last event, and to the last session that holds the new data.
+//! Each round measures the time from the change to each event, to the last event, and to the last read.
 
 use crate::{
     connection::{
         engine::{Links, Load, Loss, Turn},
-        link::{Ask, InFlight, Link, Phase},
+        link::{InFlight, Link, Phase, RequestSpec},
         reply::RawReply,
         startup::Startup,
     },
@@ -16,7 +16,7 @@ use crate::{
     },
     workload::{
         missing::{EVENT_TIMEOUT, MissingEvents},
-        operation::{Mode, Operation, put_create, put_delete, put_read, put_set},
+        operation::{Mode, Operation, literal, put_create, put_delete, put_read, put_set},
     },
 };
 use hdrhistogram::Histogram;
@@ -32,21 +32,25 @@ use zkfast_wire::{OpCode, Zxid, watch::WatcherEvent};
 /// How long connecting, one round, or leaving may take.
 const TIMEOUT: Nanos = 120 * SECOND;
 
-/// Reads sent before the sockets are looked at again: an event counts from its arrival, and while a thousand reads are
-/// sent, at 5 to 10 us each, the next thousand events would wait for the generator.
+/// The most reads that are sent between two polls of the sockets. A send takes 5 to 10 us, so 1,000 sends
+/// would delay the receipt of further events, and inflate their latency.
 const READS_PER_TURN: usize = 64;
 
-/// While more events than this are awaited the sockets are looked at after pauses. A generator that sleeps is woken by
-/// the server's `send`; one that is faster than the server would be woken for each event, and the wake-ups be measured.
+/// While more events than this are awaited, the sockets are polled only every `BATCH_WINDOW`. Otherwise the
+/// server's `send` would wake the generator for each event, and the result would measure those wake-ups.
 const EVENTS_PER_BATCH: usize = 512;
-/// The pause: what it adds to a round is a small part of what so many events take.
+/// This delay is small beside the time that `EVENTS_PER_BATCH` events take.
 const BATCH_WINDOW: Nanos = MILLISECOND / 5;
 
-/// Rounds before the first that is measured. Linux acknowledges each of the first 16 packets that a new connection
-/// receives by itself (TCP_MAX_QUICKACKS), two a round, which makes an event a third dearer; sessions are older than that.
+/// The rounds that are not measured. Linux acknowledges the first 16 packets of a connection one by one
+/// (TCP_MAX_QUICKACKS), and a round has two. That makes an event 33 % more expensive than in a long-lived
+/// session.
 const WARMUP_ROUNDS: usize = 10;
 
-/// When it is over.
+/// The data that each change writes.
+const VALUE: &[u8] = &[b'.'; 100];
+
+/// The length of the scenario.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Extent {
     /// After so many measured changes.
@@ -55,22 +59,22 @@ pub enum Extent {
     Time(Nanos),
 }
 
-/// What is watched.
+/// The kind of watch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Watched {
-    /// The data of the node; it is set.
+    /// A data watch. Each round sets the data.
     Data,
-    /// Its children; an ephemeral one comes and goes.
+    /// A child watch. The rounds alternately create and delete an ephemeral child.
     Children,
 }
 
-/// When a session that was told reads again.
+/// When a session reads the znode again after its event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rereads {
-    /// As soon as it is told: reads and answers compete with the events that are still to come.
+    /// At once, as real clients do. The reads compete with the remaining events.
     AtOnce,
-    /// When all have been told.
-    BehindLastEvent,
+    /// After all sessions have their events, so that the events are measured alone.
+    AfterLastEvent,
 }
 
 /// One round's times from the send of the set, in nanoseconds.
@@ -90,7 +94,7 @@ enum Stage {
     /// The change is sent; events and reads come in.
     Waiting {
         set_at: Nanos,
-        /// When its answer came.
+        /// When the reply to the change arrived.
         answered: Option<Nanos>,
     },
     Leaving,
@@ -101,25 +105,25 @@ pub struct FanOut {
     path: String,
     watched: Watched,
     rereads: Rereads,
-    value: Vec<u8>,
     extent: Extent,
-    /// Of those that are measured.
+    /// The time of the first measured change.
     first_change: Option<Nanos>,
-    /// With the warm-up.
+    /// The finished rounds, including the warm-up.
     rounds_done: usize,
-    /// No event of this round was given up.
+    /// Whether no event of this round has timed out.
     round_is_whole: bool,
     stage: Stage,
     startup: Startup,
-    /// By link: its event of this round has not come.
+    /// For each link, whether its event of this round is still awaited.
     awaited: Vec<bool>,
-    /// How many of them.
+    /// The number of links that still await their event.
     events_awaited: usize,
-    /// Reads to be sent, and sent and not answered.
+    /// The reads that are not answered yet, including those that are not sent yet.
     reads_pending: usize,
     last_event: Nanos,
     deadline: Nanos,
-    to_arm: VecDeque<usize>,
+    /// The links that must read the znode again.
+    to_reread: VecDeque<usize>,
     on_connected: Option<Box<dyn FnOnce() + Send>>,
     stop: Arc<AtomicBool>,
     /// From the set to each event, without the warm-up.
@@ -128,18 +132,17 @@ pub struct FanOut {
     pub rounds: Vec<Round>,
     /// Events that never came; their sessions have read again without them.
     pub missing: MissingEvents,
-    /// Why it ended early.
+    /// The reason why the scenario ended early.
     pub failure: Option<String>,
 }
 
 impl FanOut {
-    /// Changes of `path` as far as `extent` goes, or fewer if `stop` is set; `on_connected` is called when all sessions are up and before
-    /// the first watch.
+    /// Changes `path` until `extent` is reached or `stop` is set. `on_connected` is called when all sessions
+    /// are open, before the first watch.
     pub fn new(
         path: String,
         watched: Watched,
         rereads: Rereads,
-        value_bytes: usize,
         extent: Extent,
         on_connected: Box<dyn FnOnce() + Send>,
         stop: Arc<AtomicBool>,
@@ -148,7 +151,6 @@ impl FanOut {
             watched,
             rereads,
             path,
-            value: vec![b'.'; value_bytes],
             extent,
             first_change: None,
             rounds_done: 0,
@@ -160,7 +162,7 @@ impl FanOut {
             reads_pending: 0,
             last_event: 0,
             deadline: TIMEOUT,
-            to_arm: VecDeque::new(),
+            to_reread: VecDeque::new(),
             on_connected: Some(on_connected),
             stop,
             event_times: histogram(),
@@ -170,31 +172,31 @@ impl FanOut {
         }
     }
 
-    fn arm(&self, link: &mut Link, now: Nanos) {
+    fn read_and_watch(&self, link: &mut Link, now: Nanos) {
         let op = match self.watched {
             Watched::Data => OpCode::GetData,
             Watched::Children => OpCode::GetChildren2,
         };
-        let ask = Ask { op, operation: Operation::Watch, key: 0, note: 0, intended: now };
-        link.request(now, ask, |out| put_read(out, |out| out.extend_from_slice(self.path.as_bytes()), true));
+        let spec = RequestSpec::new(op, Operation::Watch, now);
+        link.request(now, spec, |out| put_read(out, literal(&self.path), true));
     }
 
     fn change(&mut self, link: &mut Link, now: Nanos) {
-        let comes = self.rounds_done.is_multiple_of(2);
-        let ask = |op| Ask { op, operation: Operation::Set, key: 0, note: 0, intended: now };
+        let creates_child = self.rounds_done.is_multiple_of(2);
+        let spec = |op| RequestSpec::new(op, Operation::Set, now);
         let path = &self.path;
         let child = |out: &mut Vec<u8>| {
             out.extend_from_slice(path.as_bytes());
             out.extend_from_slice(b"/instance");
         };
         match self.watched {
-            Watched::Data => link.request(now, ask(OpCode::SetData), |out| {
-                put_set(out, |out| out.extend_from_slice(path.as_bytes()), &self.value);
+            Watched::Data => {
+                link.request(now, spec(OpCode::SetData), |out| put_set(out, literal(path), VALUE))
+            }
+            Watched::Children if creates_child => link.request(now, spec(OpCode::Create), |out| {
+                put_create(out, child, VALUE, Mode::Ephemeral);
             }),
-            Watched::Children if comes => link.request(now, ask(OpCode::Create), |out| {
-                put_create(out, child, &self.value, Mode::Ephemeral);
-            }),
-            Watched::Children => link.request(now, ask(OpCode::Delete), |out| put_delete(out, child)),
+            Watched::Children => link.request(now, spec(OpCode::Delete), |out| put_delete(out, child)),
         }
         self.stage = Stage::Waiting { set_at: now, answered: None };
         if !self.is_warming_up() {
@@ -217,18 +219,18 @@ impl FanOut {
         }
     }
 
-    /// The sessions whose events have not come read again without them.
-    fn give_up_events(&mut self, links: &Links) {
+    /// Counts the missing events, and lets their sessions read again without them.
+    fn time_out_events(&mut self, links: &Links) {
         for (index, awaited) in self.awaited.iter_mut().enumerate() {
             if std::mem::take(awaited) {
                 self.missing.note(links.all[index].session.id, &self.path);
-                self.to_arm.push_back(index);
+                self.to_reread.push_back(index);
                 self.reads_pending += 1;
             }
         }
         self.events_awaited = 0;
-        // The warm-up is over: each of its rounds would wait for what never comes, and a run of a second take a minute. The
-        // run has failed, whatever its times are.
+        // Skip the rest of the warm-up. The run has failed anyway, and each further round could wait for the
+        // timeout.
         self.rounds_done = self.rounds_done.max(WARMUP_ROUNDS);
     }
 
@@ -260,7 +262,7 @@ impl Load for FanOut {
         match self.stage {
             Stage::Connecting => {
                 links.connect_idle(..all);
-                if let Some(why) = self.startup.hopeless(all, now) {
+                if let Some(why) = self.startup.failure(all, now) {
                     self.failure.get_or_insert(why);
                 } else if self.startup.ready() == all {
                     if let Some(on_connected) = self.on_connected.take() {
@@ -268,7 +270,7 @@ impl Load for FanOut {
                     }
                     (self.awaited, self.reads_pending) = (vec![false; all], all);
                     for index in 0..all {
-                        self.arm(links.for_writing(index), now);
+                        self.read_and_watch(links.for_writing(index), now);
                     }
                     self.stage = Stage::Arming;
                     self.deadline = now + TIMEOUT;
@@ -282,21 +284,21 @@ impl Load for FanOut {
             Stage::Waiting { set_at, answered } => {
                 let may_read = self.rereads == Rereads::AtOnce || self.events_awaited == 0;
                 for _ in 0..if may_read { READS_PER_TURN } else { 0 } {
-                    let Some(index) = self.to_arm.pop_front() else { break };
-                    self.arm(links.for_writing(index), now);
+                    let Some(index) = self.to_reread.pop_front() else { break };
+                    self.read_and_watch(links.for_writing(index), now);
                 }
-                if may_read && !self.to_arm.is_empty() {
+                if may_read && !self.to_reread.is_empty() {
                     return Turn::Until(now);
                 }
                 if self.events_awaited > 0
                     && answered.is_some_and(|answered| now.saturating_sub(answered) > EVENT_TIMEOUT)
                 {
-                    self.give_up_events(links);
+                    self.time_out_events(links);
                     self.round_is_whole = false;
                     return Turn::Until(now);
                 }
                 if self.events_awaited == 0 && self.reads_pending == 0 {
-                    // What a round without all its events took is no time of the server's.
+                    // A round with a missing event is not measured, because its time is the timeout.
                     if std::mem::replace(&mut self.round_is_whole, true) && !self.is_warming_up() {
                         self.rounds.push(Round { last_event: self.last_event, last_data: now - set_at });
                     }
@@ -320,18 +322,15 @@ impl Load for FanOut {
     }
 
     fn ready(&mut self, _link: &mut Link, now: Nanos) {
-        self.startup.came(now);
+        self.startup.connected(now);
     }
 
     fn reply(&mut self, link: &mut Link, request: InFlight, reply: &RawReply<'_>, now: Nanos) {
         match request.operation {
             Operation::Session => link.phase = Phase::Idle,
             _ if !reply.code.is_ok() => {
-                self.failure.get_or_insert(format!(
-                    "{} was refused: {}",
-                    request.operation.name(),
-                    reply.code
-                ));
+                let name = request.operation.name();
+                self.failure.get_or_insert(format!("{name} was refused: {}", reply.code));
             }
             Operation::Watch => self.reads_pending = self.reads_pending.saturating_sub(1),
             Operation::Set => {
@@ -345,8 +344,8 @@ impl Load for FanOut {
 
     fn event(&mut self, link: &mut Link, _zxid: Zxid, _event: &WatcherEvent<'_>, now: Nanos) {
         if let Stage::Waiting { set_at, .. } = self.stage {
-            // One that was given up and comes late has used up a watch all the same.
-            self.to_arm.push_back(link.index);
+            // An event that arrives after its timeout has also consumed a watch, so its session reads again.
+            self.to_reread.push_back(link.index);
             self.reads_pending += 1;
             if std::mem::take(&mut self.awaited[link.index]) {
                 self.events_awaited -= 1;

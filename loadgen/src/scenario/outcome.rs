@@ -1,4 +1,4 @@
-//! What came of a scenario: for people and as JSON.
+//! The results of a scenario, as text and as JSON.
 
 use crate::{
     output::report::{Latency, Report},
@@ -10,8 +10,8 @@ use serde::Serialize;
 /// Name and version of the JSON's schema.
 const SCHEMA: &str = "loadgen-scenario/1";
 
-/// What came of one.
-#[derive(Debug, Serialize)]
+/// The results of one scenario.
+#[derive(Debug, Default, Serialize)]
 pub struct ScenarioOutcome {
     schema: &'static str,
     scenario: &'static str,
@@ -19,14 +19,11 @@ pub struct ScenarioOutcome {
     sessions: usize,
     /// Single measurements, such as the number of locks a second.
     figures: Vec<Measurement>,
-    /// Distributions.
     latencies: Vec<Distribution>,
-    /// Whole runs.
+    /// The plain runs, each with its label.
     runs: Vec<(String, Report)>,
-    /// What was wrong.
     failures: Vec<String>,
-    /// Ended early.
-    interrupted: bool,
+    pub(super) interrupted: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -44,32 +41,15 @@ struct Distribution {
 }
 
 impl ScenarioOutcome {
-    /// Nothing yet; `sessions` is 0 where each run has its own number.
+    /// `sessions` is 0 if each run has its own number.
     pub(super) fn new(scenario: &'static str, about: &'static str, sessions: usize) -> Self {
-        Self {
-            schema: SCHEMA,
-            scenario,
-            about,
-            sessions,
-            figures: Vec::new(),
-            latencies: Vec::new(),
-            runs: Vec::new(),
-            failures: Vec::new(),
-            interrupted: false,
-        }
+        Self { schema: SCHEMA, scenario, about, sessions, ..Self::default() }
     }
 
-    /// Whether it was ended early.
-    pub(super) fn interrupted(&mut self, interrupted: bool) {
-        self.interrupted = interrupted;
-    }
-
-    /// A single measurement.
     pub(super) fn measurement(&mut self, name: &'static str, value: f64, unit: &'static str) {
         self.figures.push(Measurement { name, value, unit });
     }
 
-    /// A distribution.
     pub(super) fn latency(&mut self, name: &'static str, histogram: &Histogram<u64>) {
         self.latencies.push(Distribution {
             name,
@@ -78,7 +58,7 @@ impl ScenarioOutcome {
         });
     }
 
-    /// A whole run; operations that failed in it make the scenario fail.
+    /// Adds a plain run. Any failed operation in it fails the scenario.
     pub(super) fn run(&mut self, label: &str, report: Report) {
         for failure in &report.failures {
             let words =
@@ -88,9 +68,9 @@ impl ScenarioOutcome {
         self.runs.push((label.to_owned(), report));
     }
 
-    /// What was wrong.
-    pub(super) fn fail(&mut self, whys: impl IntoIterator<Item = String>) {
-        self.failures.extend(whys);
+    /// Adds descriptions of failures.
+    pub(super) fn fail(&mut self, failures: impl IntoIterator<Item = String>) {
+        self.failures.extend(failures);
     }
 
     /// Whether nothing failed.
@@ -98,7 +78,7 @@ impl ScenarioOutcome {
         self.failures.is_empty() && self.runs.iter().all(|(_, report)| report.verified())
     }
 
-    /// For people.
+    /// The results as text.
     pub fn show(&self) -> String {
         use std::fmt::Write;
         let mut out = format!("{}: {}\n", self.scenario, self.about);

@@ -1,10 +1,11 @@
-//! The lock and election recipes, as Curator and kazoo do them: an ephemeral sequential node per contender, a watch on
-//! the one in front, a look at the children when it goes. The winner gives up at once and queues again.
+//! The lock and election recipes, as in Curator and kazoo. Each contender creates an ephemeral sequential
+//! znode, and watches its predecessor. When that is deleted, the contender lists the children again. The
+//! winner releases the lock at once, and queues again.
 
 use crate::{
     connection::{
         engine::{Links, Load, Loss, Turn},
-        link::{Ask, InFlight, Link, Phase},
+        link::{InFlight, Link, Phase, RequestSpec},
         reply::RawReply,
         startup::Startup,
     },
@@ -14,7 +15,7 @@ use crate::{
     },
     workload::{
         missing::{EVENT_TIMEOUT, MissingEvents},
-        operation::{Mode, Operation, put_create, put_delete, put_read},
+        operation::{Mode, Operation, literal, put_create, put_delete, put_read},
     },
 };
 use hdrhistogram::Histogram;
@@ -27,28 +28,26 @@ use zkfast_wire::{OpCode, Zxid, jute::Decoder, watch::WatcherEvent};
 /// How often overdue events are looked for.
 const CHECK_EVERY: Nanos = 200 * MILLISECOND;
 
-/// One contender.
 #[derive(Clone, Debug, Default)]
 struct Contender {
     /// Name of its node, without the parent; empty while it has none.
     node: String,
-    /// When it queued.
     queued_at: Nanos,
-    /// What it watches, while it waits for the event.
+    /// Its watch on the predecessor, until the event arrives.
     watch: Option<Watch>,
-    /// A look at the children is under way.
-    looking: bool,
+    /// Whether its getChildren is in flight.
+    is_listing: bool,
 }
 
-/// A watch on the node in front.
+/// A watch on a contender's predecessor.
 #[derive(Clone, Debug)]
 struct Watch {
     /// Name of the node, without the parent.
     node: String,
-    /// When it was left, or last looked after.
+    /// When the watch was set, or the predecessor was last seen to exist.
     since: Nanos,
-    /// The server has sent that it is left.
-    is_left: bool,
+    /// Whether the server has confirmed the watch.
+    is_set: bool,
 }
 
 /// One lock, or one election.
@@ -66,7 +65,7 @@ enum Stage {
     Running {
         until: Nanos,
     },
-    /// Who still waits looks whether it should have heard by now.
+    /// Each waiting contender checks once more whether it has missed an event.
     Settling {
         until: Nanos,
     },
@@ -87,15 +86,15 @@ pub struct Recipe {
     to_queue: Vec<usize>,
     stop: Arc<AtomicBool>,
     began: Nanos,
-    /// How long they contended.
+    /// The time for which the contenders ran.
     pub ran: Nanos,
-    /// From the wish to the lock.
+    /// The times from the create of a znode to the acquisition of the lock.
     pub waits: Histogram<u64>,
-    /// From the send of the release to the next holder's knowing.
+    /// The times from a release to the next acquisition.
     pub(crate) hand_overs: Histogram<u64>,
-    /// Two held one lock at the same time.
+    /// How often two contenders held one lock at the same time.
     pub(crate) overlaps: u64,
-    /// Events that never came; their sessions have looked again without them.
+    /// The events that never arrived. Their contenders have continued without them.
     pub missing: MissingEvents,
     next_check: Nanos,
     /// Connections lost and requests refused.
@@ -137,24 +136,24 @@ impl Recipe {
     fn queue(&mut self, link: &mut Link, now: Nanos) {
         self.contenders[link.index] = Contender { queued_at: now, ..Contender::default() };
         let path = format!("{}/n-", Self::group_path(&self.root, self.group_of(link.index)));
-        let ask = ask(OpCode::Create, Operation::Create, now);
-        link.request(now, ask, |out| {
-            put_create(out, |out| out.extend_from_slice(path.as_bytes()), b"", Mode::EphemeralSequential);
+        let spec = RequestSpec::new(OpCode::Create, Operation::Create, now);
+        link.request(now, spec, |out| {
+            put_create(out, literal(&path), b"", Mode::EphemeralSequential);
         });
     }
 
-    fn look(&mut self, link: &mut Link, now: Nanos) {
-        self.contenders[link.index].looking = true;
+    fn list_children(&mut self, link: &mut Link, now: Nanos) {
+        self.contenders[link.index].is_listing = true;
         let path = Self::group_path(&self.root, self.group_of(link.index));
-        let ask = ask(OpCode::GetChildren, Operation::Children, now);
-        link.request(now, ask, |out| put_read(out, |out| out.extend_from_slice(path.as_bytes()), false));
+        let spec = RequestSpec::new(OpCode::GetChildren, Operation::Children, now);
+        link.request(now, spec, |out| put_read(out, literal(&path), false));
     }
 
-    /// The children, as they are: whether who still waits for an event should have it by now. The event of a node that is
-    /// gone comes ahead of an answer that shows it gone.
-    fn looked(&mut self, link: &mut Link, names: &[impl AsRef<str>], now: Nanos) {
+    /// Handles a list of the children. If it lacks the watched predecessor, the event is missing: ZooKeeper
+    /// sends an event before any reply that shows its change.
+    fn children_listed(&mut self, link: &mut Link, names: &[impl AsRef<str>], now: Nanos) {
         let contender = &mut self.contenders[link.index];
-        contender.looking = false;
+        contender.is_listing = false;
         if let Some(watch) = &mut contender.watch {
             if names.iter().any(|name| name.as_ref() == watch.node) {
                 watch.since = now;
@@ -170,34 +169,34 @@ impl Recipe {
         }
     }
 
-    /// Lets everyone look again who has waited for an event for `timeout`.
-    fn look_again(&mut self, links: &mut Links, timeout: Nanos, now: Nanos) {
+    /// Lists the children again for each contender that has waited for its event for `timeout`.
+    fn recheck_waiters(&mut self, links: &mut Links, timeout: Nanos, now: Nanos) {
         for index in 0..self.contenders.len() {
-            let Contender { watch: Some(watch), looking: false, .. } = &self.contenders[index] else {
+            let Contender { watch: Some(watch), is_listing: false, .. } = &self.contenders[index] else {
                 continue;
             };
-            if watch.is_left && now.saturating_sub(watch.since) >= timeout && links.all[index].is_ready() {
-                self.look(links.for_writing(index), now);
+            if watch.is_set && now.saturating_sub(watch.since) >= timeout && links.all[index].is_ready() {
+                self.list_children(links.for_writing(index), now);
             }
         }
     }
 
-    /// The contender that has the lowest number holds the lock; the others watch the one in front of them.
+    /// The contender with the lowest number holds the lock. Any other watches its predecessor.
     fn decide(&mut self, link: &mut Link, names: &[impl AsRef<str>], now: Nanos) {
         let own = self.contenders[link.index].node.clone();
-        let in_front = names.iter().map(AsRef::as_ref).filter(|name| *name < own.as_str()).max();
+        let predecessor = names.iter().map(AsRef::as_ref).filter(|name| *name < own.as_str()).max();
         let group = self.group_of(link.index);
         let parent = Self::group_path(&self.root, group);
-        if let Some(in_front) = in_front {
+        if let Some(predecessor) = predecessor {
             self.contenders[link.index].watch =
-                Some(Watch { node: in_front.to_owned(), since: now, is_left: false });
-            let path = format!("{parent}/{in_front}");
-            let ask = ask(OpCode::Exists, Operation::Watch, now);
-            link.request(now, ask, |out| put_read(out, |out| out.extend_from_slice(path.as_bytes()), true));
+                Some(Watch { node: predecessor.to_owned(), since: now, is_set: false });
+            let path = format!("{parent}/{predecessor}");
+            let spec = RequestSpec::new(OpCode::Exists, Operation::Watch, now);
+            link.request(now, spec, |out| put_read(out, literal(&path), true));
             return;
         }
         let state = &mut self.groups[group];
-        // In the order of their numbers, each once, or two have held it together.
+        // Holders must follow in the order of their numbers. Otherwise two have held the lock together.
         self.overlaps += u64::from(own <= state.last);
         if state.released_at > 0 {
             self.hand_overs.saturating_record(now.saturating_sub(state.released_at).max(1));
@@ -206,13 +205,9 @@ impl Recipe {
         state.released_at = now;
         state.last.clone_from(&own);
         let path = format!("{parent}/{own}");
-        let ask = ask(OpCode::Delete, Operation::Delete, now);
-        link.request(now, ask, |out| put_delete(out, |out| out.extend_from_slice(path.as_bytes())));
+        let spec = RequestSpec::new(OpCode::Delete, Operation::Delete, now);
+        link.request(now, spec, |out| put_delete(out, literal(&path)));
     }
-}
-
-fn ask(op: OpCode, operation: Operation, now: Nanos) -> Ask {
-    Ask { op, operation, key: 0, note: 0, intended: now }
 }
 
 impl Load for Recipe {
@@ -229,7 +224,7 @@ impl Load for Recipe {
                     self.stage = Stage::Running { until: now + self.duration };
                     self.began = now;
                     self.to_queue = (0..links.all.len()).collect();
-                } else if let Some(why) = self.startup.hopeless(links.all.len(), now) {
+                } else if let Some(why) = self.startup.failure(links.all.len(), now) {
                     self.failures.push(why);
                     return Turn::Done;
                 }
@@ -242,17 +237,17 @@ impl Load for Recipe {
                 }
                 if now >= self.next_check {
                     self.next_check = now + CHECK_EVERY;
-                    self.look_again(links, EVENT_TIMEOUT, now);
+                    self.recheck_waiters(links, EVENT_TIMEOUT, now);
                 }
                 if now >= until || stopped {
                     self.ran = now - self.began;
                     self.stage = Stage::Settling { until: now + EVENT_TIMEOUT };
-                    self.look_again(links, 0, now);
+                    self.recheck_waiters(links, 0, now);
                 }
             }
             Stage::Settling { until } => {
-                let looking = |contender: &Contender| contender.looking;
-                if now >= until || !self.contenders.iter().any(looking) {
+                let is_listing = |contender: &Contender| contender.is_listing;
+                if now >= until || !self.contenders.iter().any(is_listing) {
                     links.close_all(now);
                     self.stage = Stage::Leaving { until: now + 10 * SECOND };
                 }
@@ -267,7 +262,7 @@ impl Load for Recipe {
     }
 
     fn ready(&mut self, link: &mut Link, now: Nanos) {
-        self.startup.came(now);
+        self.startup.connected(now);
         if matches!(self.stage, Stage::Running { .. }) {
             self.to_queue.push(link.index);
         }
@@ -288,23 +283,24 @@ impl Load for Recipe {
                 let path = decoder.text("CreateResponse.path").unwrap_or_default();
                 path.rsplit('/').next().unwrap_or_default().clone_into(&mut self.contenders[link.index].node);
                 if is_running {
-                    self.look(link, now);
+                    self.list_children(link, now);
                 }
             }
             Operation::Children if reply.code.is_ok() => {
                 let names = decoder.texts("GetChildrenResponse.children").unwrap_or_default();
-                self.looked(link, &names, now);
+                self.children_listed(link, &names, now);
             }
-            // The one in front is there: wait for the event. It is gone already: look again.
+            // The predecessor exists, so wait for the event.
             Operation::Watch if reply.code.is_ok() => {
                 if let Some(watch) = &mut self.contenders[link.index].watch {
-                    (watch.since, watch.is_left) = (now, true);
+                    (watch.since, watch.is_set) = (now, true);
                 }
             }
+            // The predecessor is already gone.
             Operation::Watch => {
                 self.contenders[link.index].watch = None;
                 if is_running {
-                    self.look(link, now);
+                    self.list_children(link, now);
                 }
             }
             Operation::Delete if reply.code.is_ok() => {
@@ -320,12 +316,12 @@ impl Load for Recipe {
         let contender = &mut self.contenders[link.index];
         let node = event.path.rsplit('/').next().unwrap_or_default();
         if contender.watch.as_ref().is_none_or(|watch| watch.node != node) {
-            // Of a watch that was given up: it has looked again already.
+            // The event belongs to a watch that has timed out, and the contender has already continued.
             return;
         }
         contender.watch = None;
-        if matches!(self.stage, Stage::Running { .. }) && !contender.looking {
-            self.look(link, now);
+        if matches!(self.stage, Stage::Running { .. }) && !contender.is_listing {
+            self.list_children(link, now);
         }
     }
 

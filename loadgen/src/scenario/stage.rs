@@ -1,8 +1,9 @@
-//! The scenarios that are more than plain runs, each on sessions of its own.
+//! Runs the scenarios that have a load of their own: fan-out, locks, and the two storms of reconnects and
+//! expiries.
 
 use super::{SESSION_TIMEOUT_MS, ScenarioOutcome};
 use crate::{
-    args::{CommandLine, ScenarioArgs},
+    args::{Invocation, ScenarioArgs},
     connection::{
         client::Client,
         engine::{Engine, Load},
@@ -33,10 +34,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// One run with the arguments of `loadgen` in `line`, on the servers and for the time that the scenario was given.
-///
-/// # Errors
-/// If the servers cannot be reached or prepared.
+/// A plain run with loadgen's arguments in `line`. The servers and the duration are the scenario's.
 pub(super) fn plain_run(
     line: &str,
     arguments: &ScenarioArgs,
@@ -44,7 +42,7 @@ pub(super) fn plain_run(
     watcher: &mut dyn Watcher,
 ) -> anyhow::Result<Report> {
     let words = std::iter::once("loadgen").chain(line.split(' '));
-    let mut parsed = CommandLine::try_parse_from(words)?.run;
+    let mut parsed = Invocation::try_parse_from(words)?.run;
     parsed.hosts.clone_from(&arguments.hosts);
     parsed.access.clone_from(&arguments.access);
     parsed.duration = arguments.duration;
@@ -57,23 +55,24 @@ pub(super) fn plain_run(
     Ok(Report::new(&settings, &outcome))
 }
 
-/// Where a scenario that is not a plain run happens.
-pub(super) struct Stage<'a> {
+/// The servers, znodes and arguments of a scenario that has a load of its own.
+pub(super) struct ScenarioRun<'a> {
     pub(super) hosts: Arc<Hosts>,
-    /// What no other generator may use meanwhile.
-    pub(super) claim: String,
+    /// The root that this process locks against other generators.
+    pub(super) claimed_root: String,
+    /// The parent of the scenario's znodes.
     pub(super) root: String,
     pub(super) sessions: usize,
     pub(super) arguments: &'a ScenarioArgs,
     pub(super) stop: &'a Arc<AtomicBool>,
 }
 
-impl Stage<'_> {
+impl ScenarioRun<'_> {
     fn engine<L: Load>(&self, timeout_ms: i32, load: L) -> anyhow::Result<Engine<L>> {
         let mut links: Vec<Link> = (0..self.sessions)
             .map(|index| Link::new(index, index as u64, index % self.hosts.list.len()))
             .collect();
-        links[0].claim = Some(Claim::of(&self.claim));
+        links[0].claim = Some(Claim::of(&self.claimed_root));
         Engine::new(Clock::start(), self.hosts.clone(), timeout_ms, links, load)
     }
 
@@ -83,12 +82,13 @@ impl Stage<'_> {
         rereads: Rereads,
         outcome: &mut ScenarioOutcome,
     ) -> anyhow::Result<()> {
-        let (began, took) = (Instant::now(), Arc::new(Mutex::new(Duration::ZERO)));
-        let noted = took.clone();
-        let on_connected = Box::new(move || *noted.lock().expect("nobody panics with it") = began.elapsed());
+        let (began, connect_time) = (Instant::now(), Arc::new(Mutex::new(Duration::ZERO)));
+        let connect_time_slot = connect_time.clone();
+        let on_connected =
+            Box::new(move || *connect_time_slot.lock().expect("nobody panics with it") = began.elapsed());
         let extent = Extent::Time(nanos(self.arguments.duration));
         let (path, stop) = (self.root.clone(), self.stop.clone());
-        let load = FanOut::new(path, watched, rereads, 100, extent, on_connected, stop);
+        let load = FanOut::new(path, watched, rereads, extent, on_connected, stop);
         let load = self.engine(SESSION_TIMEOUT_MS, load)?.run()?;
         outcome.fail(load.failure);
         outcome.fail(load.missing.failure());
@@ -104,7 +104,8 @@ impl Stage<'_> {
         }
         outcome.latency("from the change to the last event", &last_events);
         outcome.latency("from the change until all have read it", &last_reads);
-        let connects = self.sessions as f64 / took.lock().expect("nobody panics with it").as_secs_f64();
+        let connects =
+            self.sessions as f64 / connect_time.lock().expect("nobody panics with it").as_secs_f64();
         outcome.measurement("sessions opened", connects, "a second");
         Ok(())
     }
@@ -157,7 +158,7 @@ impl Stage<'_> {
         outcome: &mut ScenarioOutcome,
         watcher: &mut dyn Watcher,
     ) -> anyhow::Result<()> {
-        /// As short as Apache allows with its tick of 2 s.
+        /// The shortest session timeout that Apache allows with its default tick of 2 s.
         const TIMEOUT_MS: i32 = 4_000;
         let aftermath = Aftermath::Abandon { parent: self.root.clone() };
         let load = self.engine(TIMEOUT_MS, Storm::new(self.sessions, aftermath, self.stop.clone()))?.run()?;
@@ -165,20 +166,20 @@ impl Stage<'_> {
         if self.stop.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let cut = Instant::now();
+        let abandoned_at = Instant::now();
         let (hosts, root, stop) = (self.hosts.clone(), self.root.clone(), self.stop.clone());
-        let gone = thread::spawn(move || -> anyhow::Result<Option<(Duration, Duration)>> {
+        let expiry_watcher = thread::spawn(move || -> anyhow::Result<Option<(Duration, Duration)>> {
             let mut client = run::connect_any(&hosts, SESSION_TIMEOUT_MS)?;
-            let all = client.get(&root)?.map_or(0, |(_, stat)| stat.num_children);
+            let initial_count = client.get(&root)?.map_or(0, |(_, stat)| stat.num_children);
             let mut first = None;
-            while cut.elapsed() < Duration::from_secs(60) && !stop.load(Ordering::Relaxed) {
-                let left = client.get(&root)?.map_or(0, |(_, stat)| stat.num_children);
-                if left < all && first.is_none() {
-                    first = Some(cut.elapsed());
+            while abandoned_at.elapsed() < Duration::from_secs(60) && !stop.load(Ordering::Relaxed) {
+                let count = client.get(&root)?.map_or(0, |(_, stat)| stat.num_children);
+                if count < initial_count && first.is_none() {
+                    first = Some(abandoned_at.elapsed());
                 }
-                if left == 0 {
+                if count == 0 {
                     client.close();
-                    return Ok(Some((first.unwrap_or_default(), cut.elapsed())));
+                    return Ok(Some((first.unwrap_or_default(), abandoned_at.elapsed())));
                 }
                 thread::sleep(Duration::from_millis(20));
             }
@@ -187,7 +188,7 @@ impl Stage<'_> {
         let line = "-c 16 --writes 500/s";
         let report = plain_run(line, self.arguments, self.stop, watcher)?;
         outcome.run("the others", report);
-        match gone.join().map_err(|_| anyhow!("the thread that counts panicked"))?? {
+        match expiry_watcher.join().map_err(|_| anyhow!("the thread that counts panicked"))?? {
             Some((first, last)) => {
                 outcome.measurement("the first expired after", first.as_secs_f64(), "s");
                 outcome.measurement("the last expired after", last.as_secs_f64(), "s");

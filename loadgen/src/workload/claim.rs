@@ -1,46 +1,49 @@
-//! Who works beneath a root: an ephemeral node that one session of a run holds, so that no second generator empties or
-//! deletes what the first one uses.
+//! A claim is a lock on a run's root: the ephemeral znode `ROOT/running`, held by one session of the run. It
+//! keeps a second generator from deleting the znodes that the first one uses.
 
-use crate::connection::client::Client;
+use crate::{
+    connection::client::Client,
+    workload::operation::{literal, put_delete},
+};
 use anyhow::bail;
 use zkfast_wire::{ErrorCode, OpCode, SessionId};
 
-/// The node of one run.
+/// The claim of one run.
 #[derive(Clone, Debug)]
 pub struct Claim {
-    /// Beneath the root.
-    pub path: String,
-    /// Says who holds it.
-    pub words: String,
-    /// The session that has asked for it; 0 before the first.
-    pub session: SessionId,
+    pub(crate) path: String,
+    /// The znode's data, which names this process and its host.
+    pub(crate) owner: String,
+    /// The last session that has tried to create the znode; 0 before the first.
+    pub(crate) session: SessionId,
     state: State,
     root: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    Asked,
+    Requested,
     Held,
     Refused,
 }
 
 impl Claim {
-    /// On `root`, for this process.
+    /// A claim on `root` for this process.
     pub fn of(root: &str) -> Self {
         Self {
             path: path(root),
-            words: words(&host(), std::process::id()),
+            owner: owner_text(&host(), std::process::id()),
             session: SessionId(0),
-            state: State::Asked,
+            state: State::Requested,
             root: root.to_owned(),
         }
     }
 
-    /// The server has answered. Once it is held, a session that expired gets it back when it can.
+    /// Handles the reply to the create. A claim that was once held is never refused: after an expiry, the
+    /// znode may still be that of the run's old session.
     pub(crate) fn answered(&mut self, code: ErrorCode) {
         self.state = match (self.state, code) {
-            (State::Asked | State::Refused, ErrorCode::NODE_EXISTS) => State::Refused,
+            (State::Requested | State::Refused, ErrorCode::NODE_EXISTS) => State::Refused,
             _ => State::Held,
         };
     }
@@ -61,7 +64,7 @@ fn path(root: &str) -> String {
     format!("{root}/running")
 }
 
-fn words(host: &str, process: u32) -> String {
+fn owner_text(host: &str, process: u32) -> String {
     format!("loadgen, process {process} on {host}")
 }
 
@@ -69,31 +72,26 @@ fn host() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The process that these words name, if it ran on this host.
-fn process_here(words: &str) -> Option<u32> {
-    let (process, on) = words.strip_prefix("loadgen, process ")?.split_once(" on ")?;
+/// The process id in a claim's data, if the process ran on this host.
+fn local_process(owner: &str) -> Option<u32> {
+    let (process, on) = owner.strip_prefix("loadgen, process ")?.split_once(" on ")?;
     (on == host()).then(|| process.parse().ok()).flatten()
 }
 
-/// Refuses a root that another generator is using. What a dead one on this host has left is taken away.
-///
-/// # Errors
-/// If another one is using it, or the connection is lost.
+/// Fails if another generator is using `root`. Deletes the claim of a dead generator on this host.
 pub fn check(client: &mut Client, root: &str) -> anyhow::Result<()> {
     let path = path(root);
     let Some((data, _)) = client.get(&path)? else { return Ok(()) };
-    let words = String::from_utf8_lossy(&data);
-    let lives = |process: u32| {
+    let owner = String::from_utf8_lossy(&data);
+    let is_other_live_process = |process: u32| {
         process != std::process::id() && std::path::Path::new(&format!("/proc/{process}")).exists()
     };
-    if process_here(&words).is_some_and(|process| !lives(process)) {
-        client.call(OpCode::Delete, |out| {
-            crate::workload::operation::put_delete(out, |out| out.extend_from_slice(path.as_bytes()));
-        })?;
+    if local_process(&owner).is_some_and(|process| !is_other_live_process(process)) {
+        client.call(OpCode::Delete, |out| put_delete(out, literal(&path)))?;
         return Ok(());
     }
     bail!(
-        "{root} is in use ({words}); give each loadgen a root of its own with --root. If that one is dead, its session \
+        "{root} is in use ({owner}); give each loadgen a root of its own with --root. If that one is dead, its session \
          ends within its timeout (30 s unless --session-timeout says otherwise)"
     )
 }
@@ -104,9 +102,9 @@ mod tests {
 
     #[test]
     fn process_is_identified_by_its_description() {
-        assert_eq!(process_here(&words(&host(), 42)), Some(42));
-        assert_eq!(process_here(&words("elsewhere.example", 42)), None);
-        assert_eq!(process_here("something else"), None);
+        assert_eq!(local_process(&owner_text(&host(), 42)), Some(42));
+        assert_eq!(local_process(&owner_text("elsewhere.example", 42)), None);
+        assert_eq!(local_process("something else"), None);
     }
 
     /// A session that expires in the middle of a run must not end the run.

@@ -1,4 +1,4 @@
-//! Which znodes a load works on, what they are called and how often each is chosen.
+//! The keys of a load: the znodes that it reads and sets. This file has their paths, and chooses among them.
 
 /// How keys are chosen.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -13,7 +13,7 @@ pub enum Popularity {
 }
 
 impl Popularity {
-    /// The text that gives this one.
+    /// The value of `--keys` for this distribution.
     pub fn show(&self) -> String {
         match self {
             Self::Uniform => "uniform".to_owned(),
@@ -36,9 +36,9 @@ pub(crate) fn popularity(text: &str) -> Result<Popularity, String> {
     }
 }
 
-/// Deepest tree that may be asked for.
+/// The largest `--depth`.
 pub(crate) const DEPTH_LIMIT: u32 = 8;
-/// Directories beneath a directory of a deep tree.
+/// The children of each inner znode of a deep tree.
 const FANOUT: u64 = 16;
 
 /// The names of the znodes that a load reads and sets.
@@ -46,7 +46,7 @@ const FANOUT: u64 = 16;
 pub struct KeySpace {
     /// `chroot` + `--root`, without a slash at the end.
     pub root: String,
-    /// How many.
+    /// The number of keys.
     pub count: u64,
     /// Levels beneath the root: 1 puts all keys directly under it.
     pub depth: u32,
@@ -80,7 +80,8 @@ impl KeySpace {
         let mut level = vec![self.root.clone()];
         for depth in 1..self.depth {
             let letter = char::from(b'a' + depth as u8 - 1);
-            // Not more directories than keys could reach: key k uses the digits of k from the lowest on.
+            // Create only the directories that have keys. A key's path has its hexadecimal digits, lowest
+            // first.
             let digits = FANOUT.min(self.count.div_ceil(FANOUT.pow(depth - 1)));
             level = level
                 .iter()
@@ -110,7 +111,7 @@ pub(crate) fn put_digits(value: u64, digits: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&text[at.min(text.len() - digits)..]);
 }
 
-/// Chooses keys; one per core, each with its own random numbers.
+/// Chooses keys by their popularity.
 #[derive(Clone, Debug)]
 pub(crate) struct Chooser {
     count: u64,
@@ -118,10 +119,6 @@ pub(crate) struct Chooser {
 }
 
 impl Chooser {
-    /// A chooser among `count` keys.
-    ///
-    /// # Panics
-    /// If there is no key.
     pub(crate) fn new(count: u64, popularity: Popularity) -> Self {
         assert!(count > 0, "a load needs a key to choose");
         let zipf = match popularity {
@@ -131,7 +128,6 @@ impl Chooser {
         Self { count, zipf }
     }
 
-    /// The next key, below the count.
     pub(crate) fn next(&self, random: &mut fastrand::Rng) -> u64 {
         match &self.zipf {
             None => random.u64(0..self.count),
@@ -216,7 +212,7 @@ mod tests {
         }
     }
 
-    /// A generator that is not what it says would compare two different loads.
+    /// Danger: the keys do not have the distribution that the report states.
     #[test]
     fn zipf_frequencies_follow_the_law() {
         for exponent in [0.5, 0.99, 1.0, 1.5] {

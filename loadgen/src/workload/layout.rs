@@ -1,38 +1,40 @@
-//! The nodes that must be there before a load runs, and their removal after it.
+//! Creates the znodes that a load needs (its *layout*), and deletes them afterwards.
 
 use crate::{
     connection::client::Client,
     units::ByteRange,
     workload::{
         claim,
-        mix::Plan,
-        mix::cycles_of,
-        operation::{Mode, Operation, put_create, put_read, put_set},
+        mix::{Plan, cycles_of},
+        operation::{Mode, Operation, literal, put_create, put_read, put_set},
         paths::put_watched_path,
     },
 };
 use anyhow::{Context, bail};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    ops::Range,
+    sync::atomic::{AtomicBool, Ordering},
+};
 use zkfast_wire::{ErrorCode, OpCode, Stat, jute::Decoder};
 
-/// What the root of a load holds, so that nothing that belongs to somebody else is taken for one and deleted.
+/// The data of a load's root. loadgen deletes only a root with this data, so it never deletes an
+/// application's znodes.
 pub(crate) const MARK: &[u8] = b"made by loadgen, which deletes it with all that is beneath";
 
-/// Nodes that are made between two looks at Ctrl-C.
+/// So many znodes are created between two checks for Ctrl-C.
 const NODES_AT_ONCE: u64 = 10_000;
 
-/// Makes the root of a load and the nodes above it. One of an earlier load is taken over.
-///
-/// # Errors
-/// If there is a node already that no load has made or that another is using, or the server refuses.
+/// Creates the root of a load and its ancestors, or takes over the root of an earlier load. Fails if the root
+/// was not created by loadgen, or another generator is using it.
 pub fn own(client: &mut Client, root: &str) -> anyhow::Result<()> {
     for (at, _) in root.match_indices('/').skip(1) {
         client.ensure_node(&root[..at])?;
     }
-    let path = |out: &mut Vec<u8>| out.extend_from_slice(root.as_bytes());
-    match client.call(OpCode::Create, |out| put_create(out, path, MARK, Mode::Persistent))?.0 {
+    match client.call(OpCode::Create, |out| put_create(out, literal(root), MARK, Mode::Persistent))?.0 {
         ErrorCode::OK => Ok(()),
-        ErrorCode::NODE_EXISTS if is_own(client, root)? => claim::check(client, root),
+        ErrorCode::NODE_EXISTS if client.get(root)?.is_none_or(|(data, _)| data == MARK) => {
+            claim::check(client, root)
+        }
         ErrorCode::NODE_EXISTS => bail!(
             "{root} is there and was not made by loadgen, which would delete it at the end; name a node of its own \
              with --root"
@@ -41,30 +43,22 @@ pub fn own(client: &mut Client, root: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Deletes the root of a load and all beneath it, unless no load has made it.
-///
-/// # Errors
-/// If it is somebody else's, another load is using it, the connection is lost or a node cannot be deleted.
+/// Deletes the root of a load with its descendants. Fails if the root was not created by loadgen, or another
+/// generator is using it.
 pub fn remove(client: &mut Client, root: &str) -> anyhow::Result<()> {
     match client.get(root)? {
         None => Ok(()),
         Some((data, _)) if data == MARK => {
             claim::check(client, root)?;
-            client.delete_tree(root).map(drop)
+            client.delete_tree(root)
         }
         Some(_) => bail!("{root} was not made by loadgen and is left as it is"),
     }
 }
 
-fn is_own(client: &mut Client, root: &str) -> anyhow::Result<bool> {
-    Ok(client.get(root)?.is_none_or(|(data, _)| data == MARK))
-}
-
-/// Lays out what the plan needs, until `stop`. Nodes that exist already are kept; those whose value has another size than
-/// this run wants are set, so that reads have the size that was asked for; to verify, all are. What earlier loads have created goes.
-///
-/// # Errors
-/// If the server refuses a node for any other reason.
+/// Creates the znodes that the plan needs, until `stop` is set. An existing znode is kept, and is set if its
+/// value has another size than this run wants. With `--verify`, all are set. The znodes that earlier loads
+/// created while they ran are deleted.
 pub fn prepare(
     client: &mut Client,
     plan: &Plan,
@@ -73,7 +67,7 @@ pub fn prepare(
 ) -> anyhow::Result<()> {
     own(client, &plan.root)?;
     ensure_all(client, &plan.keys.directories())?;
-    let values = Values::new(plan.values, plan.seed).renewing(plan.verify);
+    let values = Values { renews: plan.verify, ..Values::new(plan.values, plan.seed) };
     let uses = |operations: &[Operation]| operations.iter().any(|operation| plan.pace.has(*operation));
     if uses(&[Operation::Set, Operation::Get, Operation::Exists, Operation::Multi]) {
         create_all(client, plan.keys.count, |key, out| plan.keys.put(key, out), &values, stop)?;
@@ -111,30 +105,28 @@ pub fn prepare(
 fn ensure_all(client: &mut Client, paths: &[String]) -> anyhow::Result<()> {
     let mut refused = None;
     client.pipeline(
-        paths.len() as u64,
+        paths,
         OpCode::Create,
-        |at, out| {
-            put_create(out, |out| out.extend_from_slice(paths[at as usize].as_bytes()), b"", Mode::Persistent)
-        },
-        |at, code, _| {
+        |path, out| put_create(out, literal(path), b"", Mode::Persistent),
+        |path, code, _| {
             if !code.is_ok() && code != ErrorCode::NODE_EXISTS {
-                refused.get_or_insert((&paths[at as usize], code));
+                refused.get_or_insert((path, code));
             }
         },
     )?;
     refused.map_or(Ok(()), |(path, code)| bail!("the server refuses to create {path}: {code}"))
 }
 
-/// What the first values are made of.
+/// The byte that fills the initial values.
 pub(crate) const FIRST_BYTE: u8 = b'.';
 
-/// The first value of each node: its size comes from the range, by the number of the node and the seed.
+/// The initial values of the znodes. The size of each follows from the seed and the znode's number.
 #[derive(Debug)]
 pub struct Values {
     range: ByteRange,
     seed: u64,
     bytes: Vec<u8>,
-    /// Nodes that exist already are set, whatever they hold.
+    /// Whether existing znodes are always set, for a run that must know every value.
     renews: bool,
 }
 
@@ -142,11 +134,6 @@ impl Values {
     /// Values of the sizes of `range`.
     pub fn new(range: ByteRange, seed: u64) -> Self {
         Self { range, seed, bytes: vec![FIRST_BYTE; range.most], renews: false }
-    }
-
-    /// The same, for a run that must know what is in every node.
-    pub(crate) fn renewing(self, renews: bool) -> Self {
-        Self { renews, ..self }
     }
 
     /// The value of node `number`.
@@ -157,9 +144,6 @@ impl Values {
 }
 
 /// Creates `count` persistent nodes through one pipelined connection, until `stop`.
-///
-/// # Errors
-/// If the server refuses one that does not exist already.
 pub fn create_all(
     client: &mut Client,
     count: u64,
@@ -171,61 +155,53 @@ pub fn create_all(
         if stop.load(Ordering::Relaxed) {
             return Ok(());
         }
-        create_some(client, from, NODES_AT_ONCE.min(count - from), &path, values)?;
+        create_some(client, from..count.min(from + NODES_AT_ONCE), &path, values)?;
     }
     Ok(())
 }
 
+/// Creates these znodes, and sets those that exist with a wrong value.
 fn create_some(
     client: &mut Client,
-    from: u64,
-    count: u64,
+    numbers: Range<u64>,
     path: &impl Fn(u64, &mut Vec<u8>),
     values: &Values,
 ) -> anyhow::Result<()> {
     const LOST: &str = "the connection was lost while the nodes were laid out";
-    let mut refused = None;
-    let mut existing = Vec::new();
+    let (mut refused, mut existing, mut outdated) = (None, Vec::new(), Vec::new());
     client
         .pipeline(
-            count,
+            numbers,
             OpCode::Create,
-            |at, out| {
-                put_create(out, |out| path(from + at, out), values.of(from + at), Mode::Persistent);
-            },
-            |at, code, _| match code {
+            |number, out| put_create(out, |out| path(number, out), values.of(number), Mode::Persistent),
+            |number, code, _| match code {
                 ErrorCode::OK => {}
-                ErrorCode::NODE_EXISTS => existing.push(from + at),
-                code => refused = Some((from + at, code)),
+                ErrorCode::NODE_EXISTS => existing.push(number),
+                code => refused = Some((number, code)),
             },
         )
         .context(LOST)?;
-    let mut unlike = Vec::new();
     client
         .pipeline(
-            existing.len() as u64,
+            existing,
             OpCode::Exists,
-            |index, out| put_read(out, |out| path(existing[index as usize], out), false),
-            |index, _, body| {
-                let number = existing[index as usize];
+            |number, out| put_read(out, |out| path(number, out), false),
+            |number, _, body| {
                 let size = Stat::decode(&mut Decoder::new(body)).map_or(-1, |stat| stat.data_length);
                 if values.renews || usize::try_from(size) != Ok(values.of(number).len()) {
-                    unlike.push(number);
+                    outdated.push(number);
                 }
             },
         )
         .context(LOST)?;
     client
         .pipeline(
-            unlike.len() as u64,
+            outdated,
             OpCode::SetData,
-            |index, out| {
-                let number = unlike[index as usize];
-                put_set(out, |out| path(number, out), values.of(number));
-            },
-            |index, code, _| {
+            |number, out| put_set(out, |out| path(number, out), values.of(number)),
+            |number, code, _| {
                 if !code.is_ok() {
-                    refused = Some((unlike[index as usize], code));
+                    refused = Some((number, code));
                 }
             },
         )

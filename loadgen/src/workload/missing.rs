@@ -1,14 +1,14 @@
-//! Events that never came: how long one is waited for, and what is said of those that stayed out.
+//! Counts and describes the watch events that never arrived.
 
 use crate::measure::clock::{Nanos, SECOND};
 use zkfast_wire::SessionId;
 
-/// How long an event may take after the answer to the change that causes it. A server that lags may need some of it.
+/// An event counts as missing this long after the reply to its change. A lagging server may need seconds.
 pub(crate) const EVENT_TIMEOUT: Nanos = 5 * SECOND;
-/// Events that are named.
+/// The most missing events that the failure message lists.
 const NAMED_LIMIT: usize = 5;
 
-/// The events that one load has waited for in vain.
+/// The missing events of one load.
 #[derive(Clone, Debug, Default)]
 pub struct MissingEvents {
     count: u64,
@@ -16,7 +16,7 @@ pub struct MissingEvents {
 }
 
 impl MissingEvents {
-    /// One more: `session` watched `path`.
+    /// Counts the missing event of the watch that `session` has set on `path`.
     pub fn note(&mut self, session: SessionId, path: &str) {
         self.count += 1;
         if self.named.len() < NAMED_LIMIT {
@@ -24,12 +24,7 @@ impl MissingEvents {
         }
     }
 
-    /// How many.
-    pub fn count(&self) -> u64 {
-        self.count
-    }
-
-    /// What to say of them, if there are any.
+    /// The failure message, if any event is missing.
     pub fn failure(&self) -> Option<String> {
         (self.count > 0).then(|| {
             let more = if self.count > self.named.len() as u64 { "; ..." } else { "" };

@@ -1,4 +1,4 @@
-//! What a load is made of, as the user wrote it: weights, values, keys and pace.
+//! The description of a generated load: the weights of its operations (its *mix*), its pace, keys and values.
 
 use crate::{
     units::ByteRange,
@@ -26,12 +26,12 @@ impl Mix {
         &self.parts
     }
 
-    /// Whether the operation may come.
+    /// Whether the mix includes the operation.
     pub fn has(&self, operation: Operation) -> bool {
         self.parts.iter().any(|(part, _)| *part == operation)
     }
 
-    /// The next operation.
+    /// Chooses an operation at random, by weight.
     pub fn next(&self, random: &mut fastrand::Rng) -> Operation {
         if let [(only, _)] = self.parts[..] {
             return only;
@@ -46,7 +46,7 @@ impl Mix {
         self.parts[self.parts.len() - 1].0
     }
 
-    /// The text that gives this mix.
+    /// The value of `--mix` for this mix.
     pub fn show(&self) -> String {
         let parts: Vec<String> =
             self.parts.iter().map(|(op, weight)| format!("{}={weight}", op.name())).collect();
@@ -56,19 +56,13 @@ impl Mix {
 
 /// Reads `set` or `set=40,get=40,create=10,delete=10`.
 pub fn mix(text: &str) -> Result<Mix, String> {
-    let names = || {
-        let names: Vec<&str> = Operation::ALL
-            .iter()
-            .map(|op| op.name())
-            .filter(|name| Operation::in_mix(name).is_some())
-            .collect();
-        names.join(", ")
-    };
+    let names = Operation::ALL.iter().map(|operation| operation.name());
+    let names = Vec::from_iter(names.filter(|name| Operation::in_mix(name).is_some())).join(", ");
     let mut parts: Vec<(Operation, f64)> = Vec::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (name, weight) = part.split_once('=').unwrap_or((part, "1"));
         let operation = Operation::in_mix(name)
-            .ok_or_else(|| format!("`{name}` is not an operation; there are {}", names()))?;
+            .ok_or_else(|| format!("`{name}` is not an operation; there are {names}"))?;
         let weight = weight.trim_end_matches('%').parse::<f64>().ok().filter(|w| w.is_finite() && *w >= 0.0);
         let weight =
             weight.ok_or_else(|| format!("`{part}` has no weight; write a number, such as {name}=40"))?;
@@ -81,26 +75,25 @@ pub fn mix(text: &str) -> Result<Mix, String> {
     let total = parts.iter().map(|(_, weight)| weight).sum();
     if parts.is_empty() {
         return Err(format!(
-            "`{text}` is an empty mix; write weights, such as set=40,get=60. There are {}",
-            names()
+            "`{text}` is an empty mix; write weights, such as set=40,get=60. There are {names}"
         ));
     }
     Ok(Mix { parts, total })
 }
 
-/// Operations that come at one rate.
+/// A mix that is sent at one rate.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Stream {
-    /// Of the whole run, operations a second.
+    /// Operations per second, for all threads together.
     pub rate: f64,
-    /// What comes.
+    /// The operations.
     pub mix: Mix,
 }
 
 /// How requests follow each other.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Pace {
-    /// At their own times, whatever the server does.
+    /// An open loop: requests follow a fixed schedule, however fast the server replies.
     Open {
         /// One or more streams, each with its rate.
         streams: Vec<Stream>,
@@ -109,7 +102,7 @@ pub enum Pace {
         /// Requests that a connection may have in flight before later ones wait for a reply.
         in_flight_limit: usize,
     },
-    /// Each connection keeps this many requests in flight.
+    /// A closed loop: each reply is followed by a new request.
     Closed {
         /// What is sent.
         mix: Mix,
@@ -119,22 +112,16 @@ pub enum Pace {
 }
 
 impl Pace {
-    /// Every mix in it.
-    pub(crate) fn mixes(&self) -> impl Iterator<Item = &Mix> {
-        let (streams, one): (&[Stream], Option<&Mix>) = match self {
-            Self::Open { streams, .. } => (streams, None),
-            Self::Closed { mix, .. } => (&[], Some(mix)),
-        };
-        streams.iter().map(|stream| &stream.mix).chain(one)
-    }
-
-    /// Whether the operation may come.
+    /// Whether any mix includes the operation.
     pub fn has(&self, operation: Operation) -> bool {
-        self.mixes().any(|mix| mix.has(operation))
+        match self {
+            Self::Open { streams, .. } => streams.iter().any(|stream| stream.mix.has(operation)),
+            Self::Closed { mix, .. } => mix.has(operation),
+        }
     }
 }
 
-/// Everything that a core needs to know about the load.
+/// The description of a load, which all sending threads share.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// How requests follow each other.
@@ -157,9 +144,10 @@ pub struct Plan {
     pub verify: bool,
 }
 
-/// Most cycles that a connection has under way, and so the nodes that it may watch.
+/// The most watch cycles in progress on one connection of a closed loop. A cycle is a read that sets a watch,
+/// a set, and the event.
 const CYCLES_LIMIT: usize = 100;
-/// The same in an open loop, where there is no other number to take it from.
+/// The most watch cycles in progress on one connection of an open loop.
 const CYCLES_OF_OPEN_LOOP: usize = 16;
 
 /// Watch cycles that a connection may have under way.

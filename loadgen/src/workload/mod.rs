@@ -1,4 +1,4 @@
-//! What a run sends: its znodes, its mix of operations, and the checks of the replies.
+//! The generated load: its znodes, its mix of operations, and the checks of the replies.
 
 pub mod claim;
 pub mod keys;

@@ -1,4 +1,4 @@
-//! The operations that a load is made of, and how each is written to a connection.
+//! The operations of a load, and the encoding of their requests.
 //!
 //! Requests are written straight into the connection's out-buffer: no allocation per operation.
 
@@ -59,24 +59,21 @@ operations! {
     Ping = "ping";
     /// From the send of a set to the arrival of its watch event.
     Event = "event";
-    /// A whole step of a recipe, such as one lock taken and given back.
-    Step = "step";
-    /// A read that `--verify` adds; it is in no measurement.
+    /// A read that `--verify` adds. It is not measured.
     Check = "check";
-    /// The node that says whose a root is; it is in no measurement.
+    /// The create of the znode that locks the run's root. It is not measured.
     Claim = "claim";
     /// Create an ephemeral child of the node that is listed, or delete the one that this connection created before.
     Churn = "churn";
 }
 
 impl Operation {
-    /// How many there are.
     pub(crate) const COUNT: usize = Self::ALL.len();
 
     /// The operation of this name, if it may appear in a mix.
     pub(crate) fn in_mix(name: &str) -> Option<Self> {
-        let no_part = |operation| matches!(operation, Self::Event | Self::Step | Self::Check | Self::Claim);
-        Self::ALL.iter().copied().find(|operation| operation.name() == name && !no_part(*operation))
+        let is_internal = |operation| matches!(operation, Self::Event | Self::Check | Self::Claim);
+        Self::ALL.iter().copied().find(|operation| operation.name() == name && !is_internal(*operation))
     }
 
     /// Whether the operation changes the tree (or the sessions).
@@ -105,8 +102,13 @@ pub enum Mode {
     Ephemeral = 1,
     /// Gets a sequence number.
     Sequential = 2,
-    /// Both.
+    /// Is ephemeral and gets a sequence number.
     EphemeralSequential = 3,
+}
+
+/// The `path` argument of the functions below, for a path that is already a string.
+pub fn literal(path: &str) -> impl Fn(&mut Vec<u8>) {
+    move |out| out.extend_from_slice(path.as_bytes())
 }
 
 /// Body of create: {path, data, acl, flags}, with the open ACL.
@@ -138,7 +140,7 @@ pub(crate) fn put_delete(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// One part of a multi: its header, then whatever `body` writes.
-pub(crate) fn put_multi_part(out: &mut Vec<u8>, op: OpCode, body: impl FnOnce(&mut Vec<u8>)) {
+pub fn put_multi_part(out: &mut Vec<u8>, op: OpCode, body: impl FnOnce(&mut Vec<u8>)) {
     MultiHeader { kind: op.to_i32(), done: false, err: -1 }.encode(out);
     body(out);
 }
@@ -162,7 +164,7 @@ mod tests {
     use super::*;
     use zkfast_wire::{Request, jute::Decoder};
 
-    /// What we write must be what the server's decoder reads.
+    /// Danger: the server's decoder reads another request than was meant.
     #[test]
     fn bodies_decode_as_the_requests_they_mean() {
         let path = |out: &mut Vec<u8>| out.extend_from_slice(b"/a/b");

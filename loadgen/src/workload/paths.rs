@@ -1,4 +1,6 @@
-//! Where the nodes of a load stand beneath its root; those of its key space are [`keys`](crate::workload::keys)'.
+//! The paths of the znodes that a load creates, watches and lists. [`keys`](crate::workload::keys) has the
+//! paths of those that it reads and sets. Each function appends to a request's buffer, so nothing is
+//! allocated.
 
 use crate::workload::keys::put_digits;
 
@@ -24,10 +26,10 @@ pub(crate) fn put_ephemeral_path(root: &str, link: u64, number: u64, out: &mut V
     put_numbers(link, number, 9, out);
 }
 
-/// Appends the path of node `place` of those that connection `link` alone watches.
-pub(crate) fn put_watched_path(root: &str, link: u64, place: u64, out: &mut Vec<u8>) {
+/// Appends the path of node `slot` of those that connection `link` alone watches.
+pub(crate) fn put_watched_path(root: &str, link: u64, slot: u64, out: &mut Vec<u8>) {
     put_below(root, "/watched/w", out);
-    put_numbers(link, place, 3, out);
+    put_numbers(link, slot, 3, out);
 }
 
 /// Appends the path of the node whose children are listed.
@@ -47,7 +49,7 @@ fn put_below(root: &str, rest: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(rest.as_bytes());
 }
 
-/// The end of a name that is one connection's own: `00007-012`.
+/// Appends the numbers of the connection and of its znode, as in `00007-012`.
 #[inline]
 fn put_numbers(link: u64, number: u64, digits: usize, out: &mut Vec<u8>) {
     put_digits(link, 5, out);

@@ -1,7 +1,7 @@
-//! What is written into nodes: values that name the write they came from, so that each can be expected to the last byte.
+//! The values that a load writes. Each identifies its write, so `--verify` can predict every byte of it.
 //!
-//! A value begins with its stamp (or as much of it as fits) and goes on with random bytes, the same for all values of a
-//! core. From the seed and the stamp the whole value follows.
+//! A value begins with a *stamp* of 8 bytes, or as much of it as fits. The rest is a random template, which
+//! each sending thread (*core*) derives from the seed. So the seed and the stamp determine the whole value.
 
 /// Bits of a stamp for the number of the write; enough for 95 hours at 200,000 a second.
 const NUMBER_BITS: u32 = 36;
@@ -29,33 +29,38 @@ impl Stamp {
         (self.0 >> NUMBER_BITS) as usize & ((1 << CORE_BITS) - 1)
     }
 
-    /// Writes it to the begin of a value; the low bytes first, so that a short value still tells some writes apart.
+    /// Writes the stamp to the start of a value. The low bytes come first, so that short values still differ.
     pub fn write(self, value: &mut [u8]) {
         let bytes = self.0.to_le_bytes();
         let room = value.len().min(bytes.len());
         value[..room].copy_from_slice(&bytes[..room]);
     }
 
-    /// The stamp at the begin of a value, if all of it is there.
+    /// The stamp at the start of a value, if the value is long enough.
     pub fn read(value: &[u8]) -> Option<Self> {
         value.first_chunk().map(|bytes| Self(u64::from_le_bytes(*bytes)))
     }
 }
 
-/// The random bytes of core `core`, `most` of them.
+/// The random number generator of a core.
+pub(crate) fn core_random(seed: u64, core: usize) -> fastrand::Rng {
+    fastrand::Rng::with_seed(seed.wrapping_add((core as u64).wrapping_mul(0x9E37_79B9)))
+}
+
+/// The template of a core's values, with a length of `most` bytes.
 pub(crate) fn template(seed: u64, core: usize, most: usize) -> Vec<u8> {
-    let mut random = fastrand::Rng::with_seed(seed.wrapping_add((core as u64).wrapping_mul(0x9E37_79B9)));
+    let mut random = core_random(seed, core);
     std::iter::repeat_with(|| random.u8(..)).take(most).collect()
 }
 
-/// The values that the cores of a run write.
+/// Reconstructs the values that the cores of a run write.
 #[derive(Clone, Debug, Default)]
 pub struct Expectation {
     templates: Vec<Vec<u8>>,
 }
 
 impl Expectation {
-    /// Of a run with this seed on `cores` cores, whose largest value has `most` bytes.
+    /// `most` is the size of the run's largest value.
     pub fn new(seed: u64, cores: usize, most: usize) -> Self {
         Self { templates: (0..cores).map(|core| template(seed, core, most)).collect() }
     }

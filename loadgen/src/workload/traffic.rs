@@ -1,9 +1,10 @@
-//! The load of mixes and rates: one per core.
+//! The generated load of one sending thread (a *core*): a mix of operations on the core's connections (its
+//! *links*), in an open or a closed loop.
 //!
-//! In open loop each request has a time at which it is meant to be sent, fixed before the run and independent of
-//! replies. A request that cannot be sent then (the connections are full or gone) is sent as soon as it can; its
-//! latency counts from the time it was meant for. There is no backlog in memory: the schedule just waits, also for a
-//! server that takes no bytes (`UNSENT_BYTES_LIMIT`).
+//! In an open loop, the seed fixes the time at which each request is due. If the connections are full or lost
+//! at that time, the request is sent as soon as possible, and its latency still counts from its due time.
+//! Overdue requests take no memory, because the schedule just waits. It also waits for a server that stops
+//! reading (`UNSENT_BYTES_LIMIT`).
 
 use crate::{
     connection::{
@@ -47,30 +48,27 @@ const LEAVE_TIMEOUT: Nanos = 5 * SECOND;
 
 /// Bytes of requests, of all connections together, that may wait for space in the sockets.
 const UNSENT_BYTES_LIMIT: usize = 128 << 20;
-/// What each connection may keep at least.
+/// The lowest limit on the unsent bytes of one connection.
 const UNSENT_BYTES_EACH: usize = 64 << 10;
-/// The name under which a closed loop counts what it cannot send.
+/// The failure name for the requests that a closed loop cannot send.
 const NO_CONNECTION: &str = "no connection";
 
-/// What the cores of a run share.
+/// The state that the cores of a run share.
 #[derive(Debug)]
-pub struct Shared {
-    /// Cores of the run.
+pub(crate) struct Shared {
     pub cores: usize,
     /// Cores whose connections are all up.
     pub ready: AtomicUsize,
     /// When the run begins; `u64::MAX` until every core is ready.
     pub begin: AtomicU64,
-    /// Ctrl-C, or a core that failed.
+    /// Set by Ctrl-C, or by a core that has failed.
     pub stop: Arc<AtomicBool>,
     /// Why the run cannot be done.
     pub failure: Mutex<Option<String>>,
-    /// Connections that are up.
     pub(crate) presence: Presence,
 }
 
 impl Shared {
-    /// For a run on `cores` cores that `stop` ends.
     pub fn new(cores: usize, stop: Arc<AtomicBool>) -> Self {
         Self {
             cores,
@@ -96,9 +94,9 @@ impl Shared {
 /// Lengths of the parts of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Phases {
-    /// Not counted.
+    /// The load before the measurement.
     pub warmup: Nanos,
-    /// Counted.
+    /// The measurement.
     pub duration: Nanos,
     /// How long the last replies may take.
     pub drain: Nanos,
@@ -106,9 +104,9 @@ pub struct Phases {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// Links come up.
+    /// This core's links open their sessions.
     Connecting,
-    /// The other cores come up.
+    /// The other cores still open their sessions.
     Waiting,
     /// Requests are sent.
     Running,
@@ -118,9 +116,9 @@ enum Stage {
     Leaving { until: Nanos },
 }
 
-/// What a link remembers between operations.
+/// The load's state for one link.
 #[derive(Clone, Copy, Debug, Default)]
-struct Tally {
+struct LinkState {
     /// Nodes created so far; also the number of the next one.
     created: u64,
     /// Nodes deleted so far; the oldest goes first.
@@ -129,25 +127,25 @@ struct Tally {
     ephemeral: bool,
     /// Ephemeral nodes created so far; the number of the newest.
     ephemerals: u64,
-    /// Changes of the list so far: a creation, its deletion, the next creation.
+    /// The `churn` operations so far. They alternately create and delete a child of the listed znode.
     churned: u64,
-    /// When the session churn on this link was meant to begin.
+    /// When the `session` operation on this link was due.
     session_intended: Nanos,
-    /// When it did begin.
+    /// When that operation began.
     session_began: Nanos,
-    /// For whom (closed loop).
+    /// In a closed loop, the regular link whose mix has chosen that operation.
     session_owner: usize,
-    /// In a closed loop: requests and watch cycles of the mix that were begun here and are not complete.
-    own: usize,
-    /// The same of sessions, which have links of their own.
-    own_sessions: usize,
-    /// Of `own`, watch cycles that wait for a node to watch.
+    /// In a closed loop, the link's requests and watch cycles in progress.
+    operations: usize,
+    /// In a closed loop, the link's `session` operations in progress, which run on other links.
+    sessions: usize,
+    /// The watch cycles among `operations` that wait for a free znode to watch.
     waiting_watches: usize,
 }
 
-/// Something to do on another link than the one that called back.
+/// Work that a callback leaves for the next turn, because it needs another link than the callback's.
 #[derive(Clone, Copy, Debug)]
-enum Errand {
+enum Deferred {
     /// Fill up the requests in flight of this link (closed loop).
     Refill(usize),
     /// A watch cycle of this link is over (closed loop).
@@ -162,37 +160,39 @@ enum Errand {
 
 /// One core's share of the load.
 #[derive(Debug)]
-pub struct Traffic {
+pub(crate) struct Traffic {
     plan: Arc<Plan>,
     shared: Arc<Shared>,
     phases: Phases,
     stage: Stage,
-    /// Of keys and sizes.
+    /// Chooses keys, value sizes, and the operations of a closed loop.
     random: fastrand::Rng,
-    /// Of what follows an answer, whose order the server decides.
+    /// Chooses the value sizes of watch cycles. Their order depends on the server, so they must not disturb
+    /// `random`.
     random_of_cycles: fastrand::Rng,
     chooser: Chooser,
     schedule: Schedule,
     core: usize,
-    /// Links `..regular` carry requests, those after are for session churn.
+    /// The first so many links carry requests. The others open and close sessions for the operation
+    /// `session`.
     regular: usize,
-    tallies: Vec<Tally>,
-    errands: Vec<Errand>,
+    link_states: Vec<LinkState>,
+    deferred: Vec<Deferred>,
     startup: Startup,
     /// Bytes that may wait for space in the socket of a connection before it gets no more requests.
     unsent_limit: usize,
-    /// Whether the counted part has begun.
+    /// Whether the measured part has begun.
     counting: bool,
     in_flight: u64,
     cursor: usize,
     churn_cursor: usize,
-    /// A due request could not be sent, so lateness is not ours.
+    /// Whether a due request could not be sent. Lateness is then the server's fault, not the generator's.
     blocked: bool,
     value: Vec<u8>,
     /// Values written so far.
     written: u64,
     watches: Watches,
-    /// Sessions of a closed loop that wait for a connection: for whom and since when. No more than are wanted at once.
+    /// The `session` operations of a closed loop that wait for an idle link: the choosing link, and the time.
     waiting_sessions: VecDeque<(usize, Nanos)>,
     recorder: Recorder,
     witness: Option<Box<Witness>>,
@@ -209,15 +209,14 @@ impl Traffic {
         links: usize,
         recorder: Recorder,
     ) -> Self {
-        let mut random =
-            fastrand::Rng::with_seed(plan.seed.wrapping_add((core as u64).wrapping_mul(0x9E37_79B9)));
+        let mut random = stamp::core_random(plan.seed, core);
         let cores = shared.cores;
         let value = stamp::template(plan.seed, core, plan.values.most);
         Self {
             chooser: Chooser::new(plan.keys.count, plan.popularity),
             witness: plan
                 .verify
-                .then(|| Box::new(Witness::of(Expectation::new(plan.seed, shared.cores, plan.values.most)))),
+                .then(|| Box::new(Witness::of(Expectation::new(plan.seed, cores, plan.values.most)))),
             shared,
             phases,
             stage: Stage::Connecting,
@@ -226,8 +225,8 @@ impl Traffic {
             schedule: Schedule::default(),
             core,
             regular,
-            tallies: vec![Tally::default(); links],
-            errands: Vec::new(),
+            link_states: vec![LinkState::default(); links],
+            deferred: Vec::new(),
             startup: Startup::default(),
             unsent_limit: (UNSENT_BYTES_LIMIT / (cores * regular).max(1)).max(UNSENT_BYTES_EACH),
             counting: false,
@@ -244,7 +243,7 @@ impl Traffic {
         }
     }
 
-    /// What was measured and, with `--verify`, what was seen.
+    /// Returns the measurements, and with `--verify` the record of the acknowledged operations.
     pub fn finish(self) -> (Measured, Option<Box<Witness>>) {
         (self.recorder.finish(), self.witness)
     }
@@ -271,43 +270,42 @@ impl Traffic {
             if self.shared.ready.fetch_add(1, Ordering::AcqRel) + 1 == self.shared.cores {
                 self.shared.begin.store(now + 5 * MILLISECOND, Ordering::Release);
             }
-        } else if let Some(why) = self.startup.hopeless(self.regular, now) {
+        } else if let Some(why) = self.startup.failure(self.regular, now) {
             self.shared.fail(why);
         }
         Turn::Until(now + 10 * MILLISECOND)
     }
 
-    /// Sends what the schedule has due; returns when the next request is.
-    fn open_loop(&mut self, links: &mut Links, now: Nanos) -> Turn {
-        let Pace::Open { in_flight_limit, .. } = self.plan.pace else { unreachable!("asked by pace") };
+    /// Sends the requests that are due. Returns the time for the next call.
+    fn open_loop(&mut self, links: &mut Links, in_flight_limit: usize, now: Nanos) -> Nanos {
         let until = self.until();
         self.schedule.end_at(until);
         loop {
             let Some(due) = self.schedule.peek() else {
                 self.stage = Stage::Draining { until: now + self.phases.drain };
-                return Turn::Until(now);
+                return now;
             };
             if due.at > now {
-                // Whatever had to wait for space has been sent.
+                // All overdue requests have been sent.
                 self.blocked = false;
-                return Turn::Until(due.at);
+                return due.at;
             }
             if !self.dispatch(links, due.operation, due.at, now, in_flight_limit) {
                 self.blocked = true;
                 if now >= until.saturating_add(self.phases.drain) {
-                    self.give_up(now);
+                    self.fail_unsent(now);
                 }
-                return Turn::Until(now + MILLISECOND);
+                return now + MILLISECOND;
             }
             self.schedule.take();
             if !self.blocked {
-                self.recorder.lag.saturating_record(now.saturating_sub(due.at).max(1));
+                self.recorder.lag(now.saturating_sub(due.at));
             }
         }
     }
 
-    /// The run is over and the connections take nothing: what was due and never sent has failed.
-    fn give_up(&mut self, now: Nanos) {
+    /// Counts the requests that were due and could not be sent by the end of the run.
+    fn fail_unsent(&mut self, now: Nanos) {
         while let Some(due) = self.schedule.take() {
             self.recorder.failure(due.operation, "not sent in time", due.at);
         }
@@ -334,8 +332,8 @@ impl Traffic {
                 continue;
             }
             if operation == Operation::Watch {
-                let Some(place) = self.watches.free(index) else { continue };
-                self.begin_watch(links.for_writing(index), place, intended, now);
+                let Some(slot) = self.watches.free(index) else { continue };
+                self.begin_watch(links.for_writing(index), slot, intended, now);
             } else {
                 self.issue(links.for_writing(index), operation, intended, now);
             }
@@ -344,26 +342,26 @@ impl Traffic {
         false
     }
 
-    fn run_errands(&mut self, links: &mut Links, now: Nanos) {
+    fn run_deferred(&mut self, links: &mut Links, now: Nanos) {
         let mut later = Vec::new();
-        while let Some(errand) = self.errands.pop() {
-            match errand {
-                Errand::Refill(index) => self.refill(links, index, now),
-                Errand::Completed(index) => {
+        while let Some(task) = self.deferred.pop() {
+            match task {
+                Deferred::Refill(index) => self.refill(links, index, now),
+                Deferred::Completed(index) => {
                     if links.all[index].is_ready() {
                         self.complete(links.for_writing(index), now);
                     }
                 }
-                Errand::BeginSessions => self.begin_waiting_sessions(links, now),
-                Errand::SetWatched(at) => {
+                Deferred::BeginSessions => self.begin_waiting_sessions(links, now),
+                Deferred::SetWatched(at) => {
                     if !self.set_watched(links, at, now) {
-                        later.push(errand);
+                        later.push(task);
                     }
                 }
-                Errand::ReadWatched(at) => self.read_watched(links, at, now),
+                Deferred::ReadWatched(at) => self.read_watched(links, at, now),
             }
         }
-        self.errands = later;
+        self.deferred = later;
     }
 
     /// Brings a link of a closed loop to its number of operations under way.
@@ -373,8 +371,8 @@ impl Traffic {
         }
     }
 
-    /// The counted part of a closed loop begins: what the connections that are gone should have in flight has failed,
-    /// or nobody would learn that they never came back.
+    /// At the start of a closed loop's measurement, counts the requests of the lost connections as failed.
+    /// Otherwise a connection that was lost during the warm-up would not appear in the report.
     fn count_missing(&mut self, links: &Links) {
         let plan = self.plan.clone();
         let Pace::Closed { mix, in_flight } = &plan.pace else { return };
@@ -385,18 +383,19 @@ impl Traffic {
         }
     }
 
+    fn fail_unanswered(&mut self, link: u64, request: &InFlight, name: &str, now: Nanos) {
+        if request.operation != Operation::Check {
+            self.recorder.unanswered(request.operation, name, request.intended, now);
+        }
+        self.mark_in_doubt(link, request);
+    }
+
     /// Counts what is still unanswered and closes the sessions.
     fn leave(&mut self, links: &mut Links, now: Nanos) {
-        for index in 0..links.all.len() {
-            let unanswered: Vec<InFlight> = links.all[index].in_flight.iter().copied().collect();
-            for request in unanswered {
-                if request.operation != Operation::Check {
-                    let name = "not answered in time";
-                    self.recorder.unanswered(request.operation, name, request.intended, now);
-                }
-                self.doubt(links.all[index].number, &request);
+        for link in &mut links.all {
+            for request in link.in_flight.drain(..) {
+                self.fail_unanswered(link.number, &request, "not answered in time", now);
             }
-            links.all[index].in_flight.clear();
         }
         self.leave_watches(now);
         links.close_all(now);
@@ -421,7 +420,7 @@ impl Load for Traffic {
                     self.begin(begin);
                     self.stage = Stage::Running;
                     if matches!(self.plan.pace, Pace::Closed { .. }) {
-                        self.errands.extend((0..self.regular).map(Errand::Refill));
+                        self.deferred.extend((0..self.regular).map(Deferred::Refill));
                     }
                     return self.turn(links, now);
                 }
@@ -432,57 +431,46 @@ impl Load for Traffic {
                     self.counting = true;
                     self.count_missing(links);
                 }
-                self.run_errands(links, now);
-                self.give_up_events(now);
-                let in_flight = self.in_flight;
-                self.recorder.tick(now, || in_flight);
+                self.run_deferred(links, now);
+                self.time_out_events(now);
+                self.recorder.tick(now, self.in_flight);
                 if self.shared.stopped() {
                     self.recorder.end_now(now);
                 }
-                let turn = match self.plan.pace {
-                    Pace::Open { .. } => self.open_loop(links, now),
-                    Pace::Closed { .. } => Turn::Until(self.until()),
+                let next = match self.plan.pace {
+                    Pace::Open { in_flight_limit, .. } => self.open_loop(links, in_flight_limit, now),
+                    Pace::Closed { .. } => {
+                        if now >= self.until() {
+                            self.stage = Stage::Draining { until: now + self.phases.drain };
+                        }
+                        self.until()
+                    }
                 };
-                if self.stage == Stage::Running
-                    && now >= self.until()
-                    && !matches!(self.plan.pace, Pace::Open { .. })
-                {
-                    self.stage = Stage::Draining { until: now + self.phases.drain };
-                }
-                match turn {
-                    // Ctrl-C and the second's line are looked at often enough.
-                    Turn::Until(at) => Turn::Until(at.min(now + 50 * MILLISECOND)),
-                    other => other,
-                }
+                // Wake often enough to notice Ctrl-C and the end of each second.
+                Turn::Until(next.min(now + 50 * MILLISECOND))
             }
             Stage::Draining { until } => {
-                self.run_errands(links, now);
-                self.give_up_events(now);
-                let in_flight = self.in_flight;
-                self.recorder.tick(now, || in_flight);
-                // An event that is awaited belongs to a set that was due.
-                let is_over = self.in_flight == 0 && self.watches.awaited == 0 && self.errands.is_empty();
+                self.run_deferred(links, now);
+                self.time_out_events(now);
+                self.recorder.tick(now, self.in_flight);
+                // Wait for the events too, because their sets were part of the measurement.
+                let is_over = self.in_flight == 0 && self.watches.awaited == 0 && self.deferred.is_empty();
                 if is_over || now >= until {
                     self.leave(links, now);
                     return Turn::Until(now);
                 }
                 Turn::Until(until.min(now + 10 * MILLISECOND))
             }
-            Stage::Leaving { until } => {
-                if links.are_closed() || now >= until {
-                    Turn::Done
-                } else {
-                    Turn::Until(now + MILLISECOND)
-                }
-            }
+            Stage::Leaving { until } if links.are_closed() || now >= until => Turn::Done,
+            Stage::Leaving { .. } => Turn::Until(now + MILLISECOND),
         }
     }
 
     fn ready(&mut self, link: &mut Link, now: Nanos) {
         if link.index < self.regular {
-            self.startup.came(now);
-            self.shared.presence.came(now);
-            self.errands.push(Errand::Refill(link.index));
+            self.startup.connected(now);
+            self.shared.presence.connected(now);
+            self.deferred.push(Deferred::Refill(link.index));
             if let Some(witness) = &mut self.witness {
                 witness.session(link.session.id);
             }
@@ -514,19 +502,15 @@ impl Load for Traffic {
             link.phase = Phase::Idle;
             return;
         }
-        let requests: Vec<InFlight> = link.in_flight.iter().copied().collect();
-        for request in requests {
+        for request in &link.in_flight {
             self.in_flight -= 1;
-            if request.operation != Operation::Check {
-                self.recorder.unanswered(request.operation, why.name(), request.intended, now);
-            }
-            self.doubt(link.number, &request);
+            self.fail_unanswered(link.number, request, why.name(), now);
             if request.operation == Operation::Set && request.key >= WATCHED_FROM {
-                self.watched_set_lost(&request);
+                self.watched_set_lost(request);
             }
         }
-        if let Loss::Protocol(what) = why {
-            self.recorder.note(format!("Connection {} was closed: {what}.", link.number));
+        if let Loss::Protocol(details) = why {
+            self.recorder.note(format!("Connection {} was closed: {details}.", link.number));
         }
         if link.index < self.regular {
             if was_ready {
@@ -535,9 +519,9 @@ impl Load for Traffic {
             }
             self.startup.lost(was_ready, why);
             self.watches_lost(link.index, why);
-            let tally = &mut self.tallies[link.index];
-            (tally.own, tally.waiting_watches) = (0, 0);
-            tally.ephemeral = false;
+            let state = &mut self.link_states[link.index];
+            (state.operations, state.waiting_watches) = (0, 0);
+            state.ephemeral = false;
         } else {
             self.session_lost(link, why, now);
         }

@@ -1,11 +1,12 @@
-//! Checks while loading: what a server acknowledged must be so, and stay so.
+//! `--verify`: checks that every acknowledged operation has taken effect, and stays in effect.
 //!
-//! On each core a [`Witness`] compares replies as they come; when the run is over the witnesses are put together and
-//! [`Witness::read_back`] reads everything that was acknowledged. Checked:
+//! Each sending thread has a [`Witness`], which records the acknowledged writes and checks each reply. After
+//! the run, the witnesses are merged, and [`Witness::read_back`] reads every written znode. A write without a
+//! reply is *in doubt*: it may or may not have been applied. The checks are:
 //! - zxids never go back within a session, and the reply to a set has the zxid of the set;
 //! - a session never reads an older version of a node than it has read or written before, and versions grow with mzxids;
-//! - each value that is read is one that was written, and that of the set whose mzxid and version it bears;
-//! - the list of children that nobody changes is whole each time;
+//! - each value that is read is one that was written, and belongs to the set with the same mzxid and version;
+//! - a list of children that the load does not change is the same each time;
 //! - the versions of a node grow by one from set to set;
 //! - names and numbers of sequential nodes are unique, and the numbers grow with the zxids;
 //! - an ephemeral node is there while its session lives, is owned by it, and is gone with it;
@@ -17,7 +18,7 @@ use crate::{
     connection::client::Client,
     workload::{
         keys::KeySpace,
-        operation::{put_path, put_read},
+        operation::{literal, put_path, put_read},
         paths::{put_created_path, put_ephemeral_directory, put_sequence_path},
         stamp::{Expectation, Stamp},
     },
@@ -28,7 +29,8 @@ use reading::List;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use zkfast_wire::{ErrorCode, OpCode, SessionId, Stat, Zxid, jute::Decoder};
 
-/// Versions remembered per core for the check within sessions; further nodes are not watched.
+/// The most pairs of a connection and a znode whose last version one thread remembers. Further pairs are not
+/// checked.
 const SEEN_LIMIT: usize = 4_000_000;
 /// Examples of each kind of violation that are kept.
 const EXAMPLES: usize = 5;
@@ -36,19 +38,18 @@ const EXAMPLES: usize = 5;
 /// The acknowledged sets of a key.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sets {
-    /// The newest one's.
+    /// The mzxid, version and stamp of the newest set.
     mzxid: Zxid,
     version: i32,
     stamp: Stamp,
-    /// Version of the oldest one.
+    /// The version after the oldest set.
     first_version: i32,
-    /// How many.
     count: u32,
     /// Sets that were sent and whose answer never came.
     in_doubt: u32,
 }
 
-/// What happened to the nodes that one connection created, by their number.
+/// The last acknowledged operation on a znode that a connection creates.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Fate {
     #[default]
@@ -65,10 +66,10 @@ struct Sequential {
     zxid: Zxid,
 }
 
-/// What was checked and what was wrong.
+/// The number of checks, and the violations that they found.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
-    /// Facts compared.
+    /// The number of checks.
     pub checks: u64,
     /// Violations by kind, with how many and some examples.
     pub violations: BTreeMap<&'static str, (u64, Vec<String>)>,
@@ -108,13 +109,12 @@ impl Findings {
     }
 }
 
-/// What one core (or, put together, the run) saw.
+/// Records the acknowledged operations of one sending thread, or of all after they are merged.
 #[derive(Debug, Default)]
 pub struct Witness {
-    /// Result so far.
     pub findings: Findings,
     sets: HashMap<u64, Sets>,
-    /// Highest mzxid and version of a key that a link has read or written, and by what it was seen.
+    /// For each link and key: the highest mzxid and version seen, and the operation that saw them.
     seen: HashMap<(u64, u64), (Zxid, i32, &'static str)>,
     /// Sequential nodes that were acknowledged, and those whose answer never came.
     sequences: Vec<Sequential>,
@@ -123,14 +123,14 @@ pub struct Witness {
     created: HashMap<u64, Vec<Fate>>,
     /// Sessions, and whether their end was acknowledged.
     sessions: HashMap<SessionId, bool>,
-    /// What the cores of the run write.
+    /// Reconstructs the written values from their stamps.
     values: Expectation,
     /// The children of the list, as they were first seen.
     list: Option<List>,
 }
 
 impl Witness {
-    /// A reply's zxid after `before` on the same session.
+    /// Checks that a reply's zxid is not below `before`, the previous one of its session.
     pub fn zxid(&mut self, link: u64, before: Zxid, after: Zxid) {
         self.findings.check(after >= before, "zxid went back within a session", || {
             format!("connection {link}: {after} after {before}")
@@ -139,7 +139,7 @@ impl Witness {
 
     /// A set of `key` with `stamp` was acknowledged with `stat`, in a reply whose header says `zxid`.
     pub fn set(&mut self, link: u64, key: u64, stamp: Stamp, stat: &Stat, zxid: Zxid, by: &'static str) {
-        self.version(link, key, stat, by);
+        self.read(link, key, stat, by);
         self.findings.check(stat.mzxid == zxid, "the answer to a set is not of that set", || {
             format!("connection {link}, key {key}: mzxid {} in an answer of zxid {zxid}", stat.mzxid)
         });
@@ -159,12 +159,8 @@ impl Witness {
         self.sets.entry(key).or_default().in_doubt += 1;
     }
 
-    /// `key` was read.
+    /// Checks the stat of `key` against the last one that this link has seen. `by` is the operation's name.
     pub fn read(&mut self, link: u64, key: u64, stat: &Stat, by: &'static str) {
-        self.version(link, key, stat, by);
-    }
-
-    fn version(&mut self, link: u64, key: u64, stat: &Stat, by: &'static str) {
         let room = self.seen.len() < SEEN_LIMIT;
         let (mzxid, version) = (stat.mzxid, stat.version);
         match self.seen.get_mut(&(link, key)) {
@@ -194,13 +190,13 @@ impl Witness {
         }
     }
 
-    /// A sequential node got the name `path`, where `asked` and a number were wanted.
-    pub(crate) fn sequence(&mut self, path: &str, asked: &[u8], stamp: Stamp, zxid: Zxid) {
-        let digits = path.as_bytes().strip_prefix(asked).and_then(|digits| std::str::from_utf8(digits).ok());
+    /// Records a sequential znode, and checks that its `path` is `prefix` with ten digits.
+    pub(crate) fn sequence(&mut self, path: &str, prefix: &[u8], stamp: Stamp, zxid: Zxid) {
+        let digits = path.as_bytes().strip_prefix(prefix).and_then(|digits| std::str::from_utf8(digits).ok());
         match digits.filter(|digits| digits.len() == 10).and_then(|digits| digits.parse().ok()) {
             Some(number) => self.sequences.push(Sequential { number, stamp, zxid }),
             None => self.findings.violation("a sequential node has another name than was asked for", || {
-                format!("{path}: expected {} and ten digits", String::from_utf8_lossy(asked))
+                format!("{path}: expected {} and ten digits", String::from_utf8_lossy(prefix))
             }),
         }
     }
@@ -244,13 +240,13 @@ impl Witness {
         self.sessions.insert(id, true);
     }
 
-    /// A session looked at its ephemeral node: `owner` is whose it is, `None` if there is none. `must_be` says that
-    /// nobody had asked to delete it by then.
+    /// Checks a session's read of its own ephemeral znode. `owner` is `None` if the znode is missing.
+    /// `must_exist` is set if its delete was not sent yet.
     pub(crate) fn ephemeral(
         &mut self,
         link: u64,
         number: u64,
-        must_be: bool,
+        must_exist: bool,
         session: SessionId,
         owner: Option<SessionId>,
     ) {
@@ -260,13 +256,13 @@ impl Witness {
                     format!("node {number} of connection {link}: expected {session}, found {owner}")
                 });
             }
-            None => self.findings.check(!must_be, "an ephemeral node is gone before its session", || {
+            None => self.findings.check(!must_exist, "an ephemeral node is gone before its session", || {
                 format!("node {number} of connection {link}: expected one of {session}, found none")
             }),
         }
     }
 
-    /// Puts another core's witness to this one.
+    /// Merges the witness of another thread into this one.
     pub fn add(&mut self, other: Self) {
         self.findings.add(other.findings);
         for (key, theirs) in other.sets {
@@ -287,82 +283,54 @@ impl Witness {
     }
 
     /// Reads back all that was acknowledged by a run beneath `root`.
-    ///
-    /// # Errors
-    /// If the connection is lost.
     pub(crate) fn read_back(
         &mut self,
         client: &mut Client,
         root: &str,
         keys: &KeySpace,
-        values: &Expectation,
     ) -> anyhow::Result<()> {
-        // What was acknowledged by one server is to be there in the one that is asked.
-        client.call(OpCode::Sync, |out| put_path(out, |out| out.extend_from_slice(root.as_bytes())))?;
-        self.read_sets(client, keys, values)?;
-        self.read_created(client, root, values)?;
-        self.read_sequences(client, root, values)?;
+        // The writes may have been acknowledged by other servers than this client's.
+        client.call(OpCode::Sync, |out| put_path(out, literal(root)))?;
+        client.pipeline(
+            &self.sets,
+            OpCode::GetData,
+            |(key, _), out| put_read(out, |out| keys.put(*key, out), false),
+            |(key, sets), code, body| {
+                compare_sets(&mut self.findings, &keys.path(*key), *sets, &self.values, code, body);
+            },
+        )?;
+        self.read_created(client, root)?;
+        self.read_sequences(client, root)?;
         self.look_for_ephemerals(client, root)
     }
 
-    fn read_sets(
-        &mut self,
-        client: &mut Client,
-        keys: &KeySpace,
-        values: &Expectation,
-    ) -> anyhow::Result<()> {
-        let sets: Vec<(u64, Sets)> = self.sets.iter().map(|(key, set)| (*key, *set)).collect();
-        let findings = &mut self.findings;
-        client.pipeline(
-            sets.len() as u64,
-            OpCode::GetData,
-            |index, out| put_read(out, |out| keys.put(sets[index as usize].0, out), false),
-            |index, code, body| {
-                let (key, set) = sets[index as usize];
-                compare_sets(findings, &keys.path(key), set, values, code, body);
-            },
-        )
-    }
-
-    fn read_created(&mut self, client: &mut Client, root: &str, values: &Expectation) -> anyhow::Result<()> {
+    fn read_created(&mut self, client: &mut Client, root: &str) -> anyhow::Result<()> {
         let path = |link, number| {
             let mut out = Vec::new();
             put_created_path(root, link, number, &mut out);
             String::from_utf8_lossy_owned(out)
         };
-        let nodes: Vec<(u64, u64, Fate)> = self
+        let nodes = self
             .created
             .iter()
-            .flat_map(|(link, fates)| {
-                fates.iter().enumerate().map(move |(number, fate)| (*link, number as u64, *fate))
-            })
-            .collect();
-        let findings = &mut self.findings;
+            .flat_map(|(link, fates)| (0..).zip(fates).map(move |(number, fate)| (*link, number, *fate)));
+        let (findings, values) = (&mut self.findings, &self.values);
         client.pipeline(
-            nodes.len() as u64,
+            nodes.clone(),
             OpCode::GetData,
-            |index, out| {
-                let (link, number, _) = nodes[index as usize];
-                put_read(out, |out| put_created_path(root, link, number, out), false);
-            },
-            |index, code, body| {
-                let (link, number, fate) = nodes[index as usize];
-                match fate {
-                    Fate::Created(stamp, zxid) => {
-                        compare_created(findings, || path(link, number), stamp, zxid, values, code, body);
-                    }
-                    Fate::Deleted => {
-                        findings.check(
-                            code == ErrorCode::NO_NODE,
-                            "an acknowledged delete is undone",
-                            || format!("{}: expected no node, found {}", path(link, number), found(code)),
-                        );
-                    }
-                    Fate::Unknown => {}
+            |(link, number, _), out| put_read(out, |out| put_created_path(root, link, number, out), false),
+            |(link, number, fate), code, body| match fate {
+                Fate::Created(stamp, zxid) => {
+                    compare_created(findings, || path(link, number), stamp, zxid, values, code, body);
                 }
+                Fate::Deleted => {
+                    let show = || format!("{}: expected no node, found {}", path(link, number), found(code));
+                    findings.check(code == ErrorCode::NO_NODE, "an acknowledged delete is undone", show);
+                }
+                Fate::Unknown => {}
             },
         )?;
-        let known: HashSet<String> = nodes.iter().map(|(link, number, _)| path(*link, *number)).collect();
+        let known: HashSet<String> = nodes.map(|(link, number, _)| path(link, number)).collect();
         let parent = format!("{root}/created");
         for name in client.children(&parent)?.unwrap_or_default() {
             let path = format!("{parent}/{name}");
@@ -373,42 +341,25 @@ impl Witness {
         Ok(())
     }
 
-    fn read_sequences(
-        &mut self,
-        client: &mut Client,
-        root: &str,
-        values: &Expectation,
-    ) -> anyhow::Result<()> {
+    fn read_sequences(&mut self, client: &mut Client, root: &str) -> anyhow::Result<()> {
         let mut prefix = Vec::new();
         put_sequence_path(root, &mut prefix);
         let prefix = String::from_utf8_lossy_owned(prefix);
         let path = |number: u64| format!("{prefix}{number:010}");
         let sequences = &mut self.sequences;
         sequences.sort_unstable_by_key(|node| (node.number, node.zxid));
-        let findings = &mut self.findings;
-        for pair in sequences.windows(2) {
-            let (one, two) = (pair[0], pair[1]);
-            let show = || {
-                format!(
-                    "{} of zxid {} and {} of zxid {}",
-                    path(one.number),
-                    one.zxid,
-                    path(two.number),
-                    two.zxid
-                )
-            };
+        let (findings, values) = (&mut self.findings, &self.values);
+        for [one, two] in sequences.array_windows() {
+            let describe = |node: &Sequential| format!("{} of zxid {}", path(node.number), node.zxid);
+            let show = || format!("{} and {}", describe(one), describe(two));
             findings.check(one.number != two.number, "a sequence number came twice", show);
             findings.check(one.zxid < two.zxid, "sequence numbers are not in the order of their zxids", show);
         }
         client.pipeline(
-            sequences.len() as u64,
+            sequences.iter(),
             OpCode::GetData,
-            |index, out| {
-                let path = path(sequences[index as usize].number);
-                put_read(out, |out| out.extend_from_slice(path.as_bytes()), false);
-            },
-            |index, code, body| {
-                let node = sequences[index as usize];
+            |node, out| put_read(out, literal(&path(node.number)), false),
+            |node, code, body| {
                 compare_created(findings, || path(node.number), node.stamp, node.zxid, values, code, body);
             },
         )?;
@@ -419,7 +370,7 @@ impl Witness {
             if known.contains(&path) {
                 continue;
             }
-            // One whose answer never came bears its stamp, unless its value is too short for one.
+            // A create that is in doubt is recognised by its stamp, unless the value is too short for one.
             let data = client.get(&path)?.map(|(data, _)| data).unwrap_or_default();
             let in_doubt = match Stamp::read(&data) {
                 Some(stamp) => self.sequences_in_doubt.contains(&stamp),
@@ -432,7 +383,7 @@ impl Witness {
         Ok(())
     }
 
-    /// Ephemeral nodes whose session has ended, or that are nobody's.
+    /// Checks the ephemeral znodes that remain after the run.
     fn look_for_ephemerals(&mut self, client: &mut Client, root: &str) -> anyhow::Result<()> {
         let mut parent = Vec::new();
         put_ephemeral_directory(root, &mut parent);
@@ -440,18 +391,16 @@ impl Witness {
         for name in client.children(&parent)?.unwrap_or_default() {
             let path = format!("{parent}/{name}");
             let Some((_, stat)) = client.get(&path)? else { continue };
-            self.left(&path, stat.ephemeral_owner);
+            self.check_leftover(&path, stat.ephemeral_owner);
         }
         Ok(())
     }
 
-    /// An ephemeral node is there when the run is over.
-    fn left(&mut self, path: &str, owner: SessionId) {
-        let show = |what: &str| format!("{path}: expected no node, found one of {what} {owner}");
+    /// An ephemeral znode may remain only if its session was lost instead of closed.
+    fn check_leftover(&mut self, path: &str, owner: SessionId) {
+        let show = |owner_kind: &str| format!("{path}: expected no node, found one of {owner_kind} {owner}");
         match self.sessions.get(&owner) {
-            Some(false) => {
-                // Its session was lost, not ended: it lives until the server's timeout is over.
-            }
+            Some(false) => {}
             Some(true) => self
                 .findings
                 .check(false, "an ephemeral node outlives its session", || show("the ended session")),
@@ -471,8 +420,8 @@ fn decoded(code: ErrorCode, body: &[u8]) -> Option<(&[u8], Stat)> {
     code.is_ok().then_some((data, stat))
 }
 
-/// A value as an example shows it: its length and its first bytes.
-fn shown(value: &[u8]) -> String {
+/// Describes a value by its length and its first bytes.
+fn describe_value(value: &[u8]) -> String {
     let begin: String = value.iter().take(12).map(|byte| format!("{byte:02x}")).collect();
     format!("{} bytes {begin}", value.len())
 }
@@ -491,17 +440,13 @@ fn compare_created(
             format!("{}: expected the node of zxid {zxid}, found {}", path(), found(code))
         });
     };
+    let Stat { czxid, mzxid, version, .. } = stat;
     findings.check(
-        (stat.czxid, stat.mzxid, stat.version) == (zxid, zxid, 0),
+        (czxid, mzxid, version) == (zxid, zxid, 0),
         "a created node is not the one acknowledged",
         || {
-            format!(
-                "{}: expected zxid {zxid} and version 0, found czxid {}, mzxid {} and version {}",
-                path(),
-                stat.czxid,
-                stat.mzxid,
-                stat.version
-            )
+            let found = format!("czxid {czxid}, mzxid {mzxid} and version {version}");
+            format!("{}: expected zxid {zxid} and version 0, found {found}", path())
         },
     );
     compare_value(findings, path, stamp, values, data);
@@ -516,7 +461,7 @@ fn compare_value(
 ) {
     let expected = values.value(stamp).unwrap_or_default();
     findings.check(data == expected, "a value is not the one acknowledged", || {
-        format!("{}: expected {}, found {}", path(), shown(&expected), shown(data))
+        format!("{}: expected {}, found {}", path(), describe_value(&expected), describe_value(data))
     });
 }
 
@@ -589,7 +534,7 @@ mod tests {
         findings.violations.keys().copied().collect()
     }
 
-    /// A checker that cannot fail proves nothing: each lie of a server must be told, with the path.
+    /// Danger: a wrong result goes unnoticed, or is reported without its path.
     #[test]
     fn wrong_set_results_are_detected() {
         let stamp = Stamp::new(0, 7, 20);
@@ -679,13 +624,13 @@ mod tests {
         witness.ephemeral(1, 1, true, own, Some(own));
         witness.ephemeral(1, 2, false, own, None);
         witness.session(own);
-        witness.left("/e", own);
+        witness.check_leftover("/e", own);
         assert_eq!(witness.findings.count(), 0, "{:?}", witness.findings);
         witness.ephemeral(1, 3, true, own, Some(others));
         witness.ephemeral(1, 4, true, own, None);
         witness.session_closed(own);
-        witness.left("/e", own);
-        witness.left("/f", others);
+        witness.check_leftover("/e", own);
+        witness.check_leftover("/f", others);
         assert_eq!(
             kinds(&witness.findings),
             [

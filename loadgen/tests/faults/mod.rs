@@ -38,7 +38,7 @@ fn a_closed_loop_without_a_server_has_failed() {
     let remarks = report.remarks.join(" ");
     assert!(remarks.contains("no server for") && remarks.contains("has failed"), "{remarks}");
     // Such a run is no better than another, whatever the figures say.
-    assert_eq!(compare::dead(std::slice::from_ref(&report), &[]).len(), 1);
+    assert_eq!(compare::failed_runs(std::slice::from_ref(&report), &[]).len(), 1);
 }
 
 /// Danger: a server that dies in the warm-up leaves nothing to count, not even an error.
@@ -51,7 +51,7 @@ fn a_server_that_dies_in_the_warmup_is_seen() {
     assert_eq!((report.total.succeeded, failed(&report, "no connection")), (0, 12), "{:?}", report.failures);
     assert!((0.99..=1.01).contains(&report.losses.without_server_seconds), "{:?}", report.losses);
     assert!(is_over(&report, "errors>0") && report.failed().is_some());
-    assert_eq!(compare::dead(&[], &[report]).len(), 1);
+    assert_eq!(compare::failed_runs(&[], &[report]).len(), 1);
 }
 
 /// The same of one that stands still: its connections stay, and what was sent in the warm-up is never answered.

@@ -1,12 +1,13 @@
-//! What requests to the AdminServer do to writes: one server under a steady load, by turns without them and with them.
+//! The row `admin`: the effect of AdminServer requests on the latency of writes. One server under a steady
+//! load is measured alternately with and without those requests.
 //!
-//! The client that asks needs a CPU too, and so does the server that answers. So in a third turn the same requests go to a second server, which has
-//! nothing else to do: what that does to the first one, any neighbour would.
+//! The HTTP client and the HTTP server need CPU time too. So a third variant sends the same requests to a
+//! second, idle server. It shows the effect that any neighbour on the machine would have.
 
 use crate::{
     group::Group,
     rows::{Lengths, WARMUP, load},
-    servers::{Make, Server, free_ports},
+    servers::{Product, Server, free_ports},
     table::Sample,
 };
 use anyhow::{Context, ensure};
@@ -21,15 +22,13 @@ use std::{
 
 /// Requests over HTTP a second.
 pub const REQUESTS: f64 = 1000.0;
-/// A p99 is far noisier than a rate.
+/// Rounds for each of `--pairs`. A p99 is far noisier than a rate.
 const ROUNDS_A_PAIR: usize = 6;
 
-/// The samples without requests for `paths`, with them, and with them at a neighbour; and how many of these were answered a second.
-///
-/// # Errors
-/// If the server has no AdminServer, or answers with another status than 200.
+/// Returns the samples of the three variants: without requests for `paths`, with them, and with them sent to
+/// the neighbour. Also returns the HTTP responses per second of the second variant.
 pub fn measure(
-    make: &Make,
+    product: &Product,
     directory: &Path,
     paths: &[String],
     sets_a_second: u32,
@@ -40,7 +39,7 @@ pub fn measure(
         let lines = format!(
             "admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin_port}\n"
         );
-        Server::start(make, &directory.join(name), port, lines)
+        Server::start(product, &directory.join(name), port, lines)
     };
     let (server, _neighbour) = (start("a", ports[0], ports[1])?, start("b", ports[2], ports[3])?);
     let hosts = server.hosts.clone();
@@ -50,24 +49,25 @@ pub fn measure(
     sets(0, lengths.warmup_min.max(WARMUP))?;
     let (mut samples, mut rates) = ([const { Vec::new() }; 3], Vec::new());
     for pair in 1..=ROUNDS_A_PAIR * lengths.pairs {
-        // Each comes first as often.
-        for turn in (pair..pair + 3).map(|turn| turn % 3) {
-            let (is_over, port) = (&AtomicBool::new(false), [None, Some(ports[1]), Some(ports[3])][turn]);
+        // Rotate the order, so that each variant comes first equally often.
+        for variant in (pair..pair + 3).map(|variant| variant % 3) {
+            let (is_over, port) = (&AtomicBool::new(false), [None, Some(ports[1]), Some(ports[3])][variant]);
             let (sample, rate) = thread::scope(|scope| {
-                let asking = port.map(|port| scope.spawn(move || ask(port, paths, is_over)));
+                let requester = port.map(|port| scope.spawn(move || request_until(port, paths, is_over)));
                 let sample = sets(pair, lengths.measure);
                 is_over.store(true, Relaxed);
-                (sample, asking.map(|asking| asking.join().expect("who asks does not panic")))
+                (sample, requester.map(|requester| requester.join().expect("who asks does not panic")))
             });
-            samples[turn].push(sample?);
-            rates.extend(rate.transpose()?.filter(|_| turn == 1));
+            samples[variant].push(sample?);
+            rates.extend(rate.transpose()?.filter(|_| variant == 1));
         }
     }
     Ok((samples, rates))
 }
 
-/// Asks by a schedule, and catches up when it is late. Answers a second.
-fn ask(port: u16, paths: &[String], is_over: &AtomicBool) -> anyhow::Result<f64> {
+/// Requests `paths` in turn at a fixed rate, and catches up when it is late. Returns the responses per
+/// second.
+fn request_until(port: u16, paths: &[String], is_over: &AtomicBool) -> anyhow::Result<f64> {
     let socket = TcpStream::connect(("127.0.0.1", port)).context("the AdminServer cannot be reached")?;
     socket.set_read_timeout(Some(Duration::from_secs(20)))?;
     let mut answers = BufReader::with_capacity(64 << 10, &socket);

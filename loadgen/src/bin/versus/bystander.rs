@@ -1,4 +1,5 @@
-//! The latency of one client's writes while other clients saturate the server with writes.
+//! The row `bystander`: the latency of one client's writes while other clients saturate the server with
+//! writes.
 
 use crate::{
     group::Group,
@@ -18,7 +19,7 @@ use zkfast_wire::{Decoder, OpCode, Stat, jute};
 /// The saturating clients, and the requests that each has in flight.
 pub const LOADS: [(usize, usize); 2] = [(1, 5000), (50, 1000)];
 
-/// Between two writes of the bystander.
+/// The pause between two writes of the bystander.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// A write counts if more transactions than this came between it and the one before: the load was running.
@@ -28,22 +29,19 @@ const PATH: &str = "/bystander";
 
 /// One measurement of one server.
 #[derive(Clone, Copy, Debug)]
-pub struct Beside {
+pub struct BystanderSample {
     /// The bystander's median write, milliseconds.
     pub median_ms: f64,
     /// Writes of the other clients in a second.
     pub rate: f64,
 }
 
-/// Measures both servers alternately, each while the other is halted.
-///
-/// # Errors
-/// If a write fails.
+/// Measures both servers alternately, each while the other is suspended.
 pub fn measure(
     groups: &mut [Group; 2],
     (clients, in_flight): (usize, usize),
     lengths: Lengths,
-) -> anyhow::Result<Compared<Beside>> {
+) -> anyhow::Result<Compared<BystanderSample>> {
     let arguments = format!("--closed --mix set -c {clients} --in-flight {in_flight}");
     let warmups = warm_both(groups, &arguments, lengths)?;
     let mut all = [Vec::new(), Vec::new()];
@@ -58,7 +56,7 @@ pub fn measure(
                 (sample, bystander.join().expect("the bystander does not panic"))
             });
             group.pause();
-            all.push(Beside { rate: sample?.rate, median_ms: median_ms? });
+            all.push(BystanderSample { rate: sample?.rate, median_ms: median_ms? });
         }
     }
     Ok(Compared { samples: all, warmups })

@@ -1,4 +1,5 @@
-//! The p99 of sets against the offered load, for three servers of each side: a table and an SVG.
+//! The rows `p99-*`: the p99 of sets against the offered rate, as a table and an SVG. Each of the two
+//! compared *sides* has three servers.
 
 use crate::{
     long::LongRun,
@@ -33,11 +34,8 @@ const NOISE_MS: f64 = 100.0;
 type Curves = [Vec<f64>; 2];
 
 /// Measures the selected sizes and rewrites `svg` after each; `false` if a goal is missed.
-///
-/// # Errors
-/// If `svg` cannot be written, or a server cannot be started or warmed.
 pub fn measure(run: &LongRun<'_>, svg: &Path) -> anyhow::Result<bool> {
-    let (mut reached, mut panels) = (true, Vec::new());
+    let (mut meets_goals, mut panels) = (true, Vec::new());
     let unwritable = || format!("cannot write {}; name another file with --svg", svg.display());
     for (id, size, data, first) in CURVES.into_iter().filter(|(id, ..)| (run.wanted)(id)) {
         records::begin(id);
@@ -49,7 +47,7 @@ pub fn measure(run: &LongRun<'_>, svg: &Path) -> anyhow::Result<bool> {
         let (title, [a, b]) = (format!("3 servers, sets of {size}"), run.names);
         println!("\n| {title}: offered/s | {a} ops/s | p99 ms | {b} ops/s | p99 ms | p99 not far higher |");
         println!("|---|---|---|---|---|---|\n| warm-up | {} | | {} | | |", warmups[0], warmups[1]);
-        let curves = climb(first, run.lengths.pairs, |at, rate, pair| {
+        let curves = raise_rate(first, run.lengths.pairs, |at, rate, pair| {
             let arguments = format!("{data} --writes {rate}/s --in-flight 100");
             match sides[at].load(&arguments, pair, run.lengths.measure) {
                 Ok(sample) => (sample.rate, sample.p99_ms),
@@ -62,18 +60,18 @@ pub fn measure(run: &LongRun<'_>, svg: &Path) -> anyhow::Result<bool> {
         });
         if curves[0].is_empty() {
             println!("| {a} sustains no rate | | | | | {} |", verdict(false));
-            reached = false;
+            meets_goals = false;
         }
-        reached &= (0..curves[0].len()).all(|step| is_not_higher(&curves, step));
+        meets_goals &= (0..curves[0].len()).all(|step| is_not_higher(&curves, step));
         panels.push(panel(&title, first, run.names, &curves));
         fs::write(svg, chart::stack(&panels)).with_context(unwritable)?;
     }
-    Ok(reached)
+    Ok(meets_goals)
 }
 
 /// Doubles the rate until neither side sustains it, and prints a line for each rate. `load` takes the side, the offered rate and
 /// the pair, and returns the answered rate and the p99.
-fn climb(first: u64, pairs: usize, mut load: impl FnMut(usize, u64, usize) -> (f64, f64)) -> Curves {
+fn raise_rate(first: u64, pairs: usize, mut load: impl FnMut(usize, u64, usize) -> (f64, f64)) -> Curves {
     let mut curves = Curves::default();
     for step in 0..STEPS_MAX {
         let remaining: Vec<usize> = (0..2).filter(|at| curves[*at].len() == step).collect();
@@ -131,7 +129,7 @@ mod tests {
     #[test]
     fn each_curve_ends_at_its_last_sustained_rate() {
         let mut highest = [0; 2];
-        let curves = climb(100, 3, |at, rate, pair| {
+        let curves = raise_rate(100, 3, |at, rate, pair| {
             highest[at] = rate;
             (rate.min([370, 790][at]) as f64, (rate * pair as u64) as f64)
         });

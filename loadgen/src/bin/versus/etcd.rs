@@ -2,7 +2,7 @@
 
 use crate::{
     group::Group,
-    servers::{ANSWER_TIMEOUT, Place},
+    servers::{ANSWER_TIMEOUT, ServerConfig},
     table::Sample,
 };
 use anyhow::{Context, bail, ensure};
@@ -25,22 +25,16 @@ const SERVER: &str = "etcd";
 const GENERATOR: &str = "etcd-load";
 
 /// A member with etcd's defaults, which flush the log on a quorum before a put is answered.
-pub fn command(programs: &Path, place: &Place) -> anyhow::Result<Command> {
-    let member = place.member.as_ref().context("etcd runs only as three servers")?;
+pub fn command(programs: &Path, config: &ServerConfig) -> anyhow::Result<Command> {
+    let member = config.member.as_ref().context("etcd runs only as three servers")?;
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     let cluster: Vec<String> =
         (1..).zip(&member.peer_ports).map(|(id, [port, _])| format!("{id}={}", url(*port))).collect();
-    let (client, peer) = (url(place.port), url(member.peer_ports[usize::from(member.id) - 1][0]));
+    let (client, peer) = (url(config.port), url(member.peer_ports[usize::from(member.id) - 1][0]));
     let mut command = Command::new(programs.join(SERVER));
     command
-        .args([
-            "--name",
-            &member.id.to_string(),
-            "--data-dir",
-            "data",
-            "--initial-cluster",
-            &cluster.join(","),
-        ])
+        .args(["--name", &member.id.to_string(), "--data-dir", "data"])
+        .args(["--initial-cluster", &cluster.join(",")])
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
         .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
         // A saturated server would otherwise spend CPU time on a warning for each slow request.
@@ -58,9 +52,6 @@ pub fn is_healthy(port: u16) -> io::Result<bool> {
 }
 
 /// One measurement with the sizes and the concurrency of `settings`, which must be a closed loop of only sets or only gets.
-///
-/// # Errors
-/// If a request fails.
 pub fn load(
     programs: &Path,
     settings: &Settings,
@@ -92,7 +83,7 @@ pub fn load(
     Ok(Sample { resident_mb: [before_mb, group.resident_mb()?], ..sample })
 }
 
-/// From the generator's last line, and the CPU time of the servers and of the generator.
+/// Builds a sample from the generator's last line, and the CPU times of the servers and of the generator.
 fn sample_of(result: &str, [cpu_ns, client_cpu_ns]: [u64; 2], measure: Duration) -> anyhow::Result<Sample> {
     let numbers = result.split(' ').map(str::parse).collect::<Result<Vec<f64>, _>>();
     let Ok(&[count, p50, p99, p999, max]) = numbers.as_deref() else {
@@ -111,12 +102,12 @@ mod tests {
     /// Danger: etcd's figures have other units than zkfast's.
     #[test]
     fn sample_has_the_units_of_the_table() {
-        let of = |result| sample_of(result, [50_000_000, 20_000_000], Duration::from_secs(2));
-        let sample = of("1000 1000000 3000000 4000000 5000000").unwrap();
+        let parse = |result| sample_of(result, [50_000_000, 20_000_000], Duration::from_secs(2));
+        let sample = parse("1000 1000000 3000000 4000000 5000000").unwrap();
         assert_eq!(
             [sample.rate, sample.cpu_us, sample.client_cpu_us, sample.p99_ms],
             [500.0, 50.0, 20.0, 3.0]
         );
-        assert!(of("1000 1").is_err());
+        assert!(parse("1000 1").is_err());
     }
 }

@@ -1,38 +1,30 @@
-//! What the death of one member does to clients of the others.
+//! The row `three-follower-kill`: the effect of a follower's death on the clients of the other servers.
 
-use crate::{group::Group, rows::show_failures};
+use crate::{
+    group::Group,
+    rows::{settings_of, show_failures},
+};
 use anyhow::{Context, ensure};
 use loadgen::{
     connection::hosts::Hosts,
     measure::timeline::Second,
     output::report::Report,
-    run::{self, Settings, Watcher},
-    units::ByteRange,
-    workload::{
-        keys::{KeySpace, Popularity},
-        mix::{Pace, Plan, Stream, mix},
-        traffic::Phases,
-    },
+    run::{self, Watcher},
 };
-use std::{
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
+use std::sync::Arc;
 
-/// Writes a second: far from what three servers of either kind can do on two CPUs, so that the measurements are about the
-/// death and not about who has which CPU.
-const RATE: f64 = 1000.0;
-/// Connections, spread over the survivors.
-const CONNECTIONS: usize = 32;
-/// Warm-up, then as long before the death as after it, seconds.
+/// The load, spread over the survivors. Its rate is far below the capacity of three servers on two CPUs, so
+/// that the row measures the failure instead of CPU contention.
+const LOAD: &str = "--writes 1000/s --in-flight 100 -c 32";
+/// The seconds of the warm-up, of the measurement before the kill, and of the measurement after it.
 const SECONDS: [u64; 3] = [2, 4, 4];
 
-/// p99 of writes through the survivors, milliseconds from the moment when each was due.
+/// The p99 response times of the writes through the survivors, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Disturbance {
-    /// With all members.
+    /// While all members run.
     pub before_ms: f64,
-    /// From the second in which one died.
+    /// From the second of the kill on.
     pub after_ms: f64,
 }
 
@@ -51,44 +43,21 @@ impl Watcher for Killer<'_> {
             self.is_done = true;
         }
     }
-
-    fn step(&mut self, _text: &str) {}
 }
 
-/// `kill -9` of a follower while clients of the two other servers write at a steady rate; then takes the dead one back.
-///
-/// # Errors
-/// If the load cannot be done, or a write fails.
+/// Kills a follower with SIGKILL while clients of the other two servers write at a steady rate, and then
+/// restarts it.
 pub fn lose_follower(group: &mut Group, round: usize) -> anyhow::Result<Disturbance> {
     let leader = group.leader()?;
     let victim = (leader + 1) % group.hosts.list.len();
     let list = group.hosts.list.iter().enumerate().filter(|(at, _)| *at != victim);
     let hosts = Hosts { list: list.map(|(_, host)| host.clone()).collect(), ..group.hosts.clone() };
     let [warmup, before, after] = SECONDS;
-    let nanos = |seconds| loadgen::measure::clock::nanos(Duration::from_secs(seconds));
-    let stream = Stream { rate: RATE, mix: mix("set").map_err(anyhow::Error::msg)? };
-    let settings = Settings {
-        hosts: Arc::new(hosts),
-        plan: Arc::new(Plan {
-            pace: Pace::Open { streams: vec![stream], poisson: false, in_flight_limit: 100 },
-            keys: KeySpace { root: "/loadgen/keys".to_owned(), count: 1000, depth: 1 },
-            popularity: Popularity::Uniform,
-            values: ByteRange { least: 100, most: 100 },
-            multi_parts: 1,
-            connections: CONNECTIONS,
-            root: "/loadgen".to_owned(),
-            seed: round as u64,
-            verify: false,
-        }),
-        phases: Phases { warmup: nanos(warmup), duration: nanos(before + after), drain: nanos(20) },
-        cores: 1,
-        timeout_ms: 30_000,
-        list_children: 0,
-        pids: Vec::new(),
-        keep: true,
-    };
+    let mut settings =
+        settings_of(&format!("{LOAD} --seed {round} --warmup {warmup}s -d {}s", before + after))?;
+    settings.hosts = Arc::new(hosts);
     let mut killer = Killer { group, victim, last_second: warmup + before - 1, is_done: false };
-    let outcome = run::run(&settings, Arc::new(AtomicBool::new(false)), &mut killer)?;
+    let outcome = run::run(&settings, Arc::default(), &mut killer)?;
     ensure!(killer.is_done, "the load ended before the follower was killed");
     let failed: u64 = outcome.timeline.entries().iter().map(|second| second.failed).sum();
     let report = Report::new(&settings, &outcome);

@@ -14,52 +14,48 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-/// Far shorter than the life of a file, which lasts until a later snapshot is complete.
+/// The polling interval. It is far shorter than the life of a file, which lasts until a later snapshot is
+/// complete.
 const POLL: Duration = Duration::from_millis(250);
 /// The last bytes of a complete snapshot: the string "/" (`SnapStream.sealStream`).
-const SEAL: [u8; 5] = *b"\0\0\0\x01/";
-/// No transaction of a load contains this many consecutive zeros.
+const SNAPSHOT_END: [u8; 5] = *b"\0\0\0\x01/";
+/// The block size of the search for a log's end. No transaction of a load has so many consecutive zeros.
 const BLOCK_BYTES: u64 = 4096;
 
 /// Totals since the start of the servers, including deleted files.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct FileTotals {
-    /// Number of snapshots.
     pub snapshots: u64,
-    /// Their size.
     pub snapshot_bytes: u64,
     /// The size of the logs, without preallocated space.
     pub log_bytes: u64,
 }
 
 /// Polls until it is dropped.
-pub struct FileMeter(Arc<Mutex<Ledger>>);
+pub struct FileMeter(Arc<Mutex<FileSizes>>);
 
 impl FileMeter {
     /// Watches the `version-2` directories. With `purges`, it deletes the files that a restart does not need.
     pub fn start(directories: Vec<PathBuf>, purges: bool) -> Self {
-        let ledger = Arc::new(Mutex::new(Ledger { directories, purges, ..Ledger::default() }));
-        let weak = Arc::downgrade(&ledger);
+        let sizes = Arc::new(Mutex::new(FileSizes { directories, purges, ..FileSizes::default() }));
+        let weak = Arc::downgrade(&sizes);
         thread::spawn(move || {
             // A lasting error is returned by `totals`.
-            while weak.upgrade().map(|ledger| ledger.lock().expect("not poisoned").scan(false)).is_some() {
+            while weak.upgrade().map(|sizes| sizes.lock().expect("not poisoned").scan(false)).is_some() {
                 thread::sleep(POLL);
             }
         });
-        Self(ledger)
+        Self(sizes)
     }
 
     /// Call it while the servers are idle.
-    ///
-    /// # Errors
-    /// If a directory cannot be read or purged.
     pub fn totals(&self) -> io::Result<FileTotals> {
         self.0.lock().expect("not poisoned").scan(true)
     }
 }
 
 #[derive(Default)]
-struct Ledger {
+struct FileSizes {
     directories: Vec<PathBuf>,
     purges: bool,
     snapshots: BTreeMap<PathBuf, u64>,
@@ -67,7 +63,7 @@ struct Ledger {
     logs: BTreeMap<PathBuf, (SystemTime, u64)>,
 }
 
-impl Ledger {
+impl FileSizes {
     /// Reads the newest log only if the servers are idle, because a read would disturb their direct writes to it.
     fn scan(&mut self, is_idle: bool) -> io::Result<FileTotals> {
         for directory in &self.directories {
@@ -87,7 +83,8 @@ impl Ledger {
                 }
             }
             if self.purges
-                && let Some((kept, _)) = snapshots.iter().rfind(|(_, path)| is_sealed(path).unwrap_or(false))
+                && let Some((kept, _)) =
+                    snapshots.iter().rfind(|(_, path)| is_complete(path).unwrap_or(false))
             {
                 // The last log that starts before the snapshot may hold later transactions too.
                 let obsolete = snapshots.range(..kept).chain(logs.range(..=kept).rev().skip(1));
@@ -110,10 +107,10 @@ fn by_zxid(directory: &Path, prefix: &str) -> io::Result<BTreeMap<u64, PathBuf>>
     Ok(fs::read_dir(directory)?.flatten().filter_map(named).collect())
 }
 
-fn is_sealed(snapshot: &Path) -> io::Result<bool> {
-    let (file, mut end) = (File::open(snapshot)?, [0; SEAL.len()]);
-    file.read_exact_at(&mut end, file.metadata()?.len().saturating_sub(SEAL.len() as u64))?;
-    Ok(end == SEAL)
+fn is_complete(snapshot: &Path) -> io::Result<bool> {
+    let (file, mut end) = (File::open(snapshot)?, [0; SNAPSHOT_END.len()]);
+    file.read_exact_at(&mut end, file.metadata()?.len().saturating_sub(SNAPSHOT_END.len() as u64))?;
+    Ok(end == SNAPSHOT_END)
 }
 
 /// The length of a log without the preallocated zeros at its end, by binary search.
@@ -151,19 +148,16 @@ mod tests {
     fn purge_keeps_the_last_complete_snapshot_and_the_totals() {
         let home = tempfile::tempdir().unwrap();
         for name in ["snapshot.f", "snapshot.20", "snapshot.40.tmp", "log.1", "log.11", "log.22"] {
-            fs::write(home.path().join(name), SEAL).unwrap();
+            fs::write(home.path().join(name), SNAPSHOT_END).unwrap();
         }
         fs::write(home.path().join("snapshot.30"), "partial").unwrap();
         let left = |prefix| by_zxid(home.path(), prefix).unwrap().into_keys().collect::<Vec<_>>();
-        let mut ledger = Ledger { directories: vec![home.path().to_owned()], ..Ledger::default() };
-        assert_eq!(ledger.scan(false).unwrap().log_bytes, 10, "without the log in use");
+        let mut sizes = FileSizes { directories: vec![home.path().to_owned()], ..FileSizes::default() };
+        assert_eq!(sizes.scan(false).unwrap().log_bytes, 10, "without the log in use");
         assert_eq!(left("snapshot."), [0xf, 0x20, 0x30]);
-        ledger.purges = true;
-        ledger.scan(false).unwrap();
+        sizes.purges = true;
+        sizes.scan(false).unwrap();
         assert_eq!([left("snapshot."), left("log.")], [[0x20, 0x30], [0x11, 0x22]]);
-        assert_eq!(
-            ledger.scan(true).unwrap(),
-            FileTotals { snapshots: 3, snapshot_bytes: 17, log_bytes: 15 }
-        );
+        assert_eq!(sizes.scan(true).unwrap(), FileTotals { snapshots: 3, snapshot_bytes: 17, log_bytes: 15 });
     }
 }

@@ -1,4 +1,5 @@
-//! The floor: the server of [`crate::limit`] with a durable log, alone or as one of three processes.
+//! The server of the rows `floor-*`. It shows the least CPU time (the *floor*) that a durable write can take.
+//! It is the server of [`crate::limit`] with a durable log, alone or as one of three processes.
 //!
 //! It has Zab's messages and flushes, but no tree, no elections and no second thread. A turn reads the ready
 //! sockets, sends proposals, writes the log, and sends acknowledgements, commits and replies. Nothing is
@@ -32,7 +33,7 @@ use zkfast_storage::{
 };
 use zkfast_wire::{OpCode, Zxid, frame};
 
-/// The log starts again at the beginning of its one file.
+/// The size of the log's only file, which is overwritten in a circle.
 const FILE_BYTES: u64 = 32 << 20;
 
 /// A record is the id of the server that has its client, this filler, and the request. The filler stands for
@@ -47,14 +48,15 @@ const LEADER: u8 = 1;
 const RECORD: u8 = 0;
 const COUNT: u8 = 1;
 
-const LISTENER: u64 = u64::MAX;
+const LISTENER_TOKEN: u64 = u64::MAX;
 
 /// How soon a full socket is tried again.
 const RETRY: Timespec = Timespec { tv_sec: 0, tv_nsec: 1_000_000 };
 
-/// A preallocated file, written as zkfast's threads write theirs.
+/// A preallocated file, written with the same calls and buffers as zkfast's log.
 struct CircularLog {
     file: Arc<SegmentFile>,
+    /// Two write buffers. The first collects the records for the next flush.
     halves: [Half; 2],
     /// The position of the first record that is not durable.
     begin: u64,
@@ -113,7 +115,7 @@ struct FloorConnection {
 
 struct FloorServer {
     id: u8,
-    set: OwnedFd,
+    epoll: OwnedFd,
     /// The other servers come first.
     connections: Vec<FloorConnection>,
     peers: usize,
@@ -129,9 +131,7 @@ struct FloorServer {
 }
 
 /// The connections of the member `id` to the other servers.
-///
-/// # Errors
-/// If the leader cannot listen at `leader_port`, or does not within 10 s.
+/// Fails if the leader cannot listen at `leader_port`, or does not within 10 s.
 pub fn connect(id: u8, leader_port: u16) -> anyhow::Result<Vec<TcpStream>> {
     let address = ("127.0.0.1", leader_port);
     if id == LEADER {
@@ -147,15 +147,12 @@ pub fn connect(id: u8, leader_port: u16) -> anyhow::Result<Vec<TcpStream>> {
 }
 
 /// Serves until the process ends. A standalone server is a leader without `peers`.
-///
-/// # Errors
-/// If the log cannot be written.
 pub fn serve(listener: &TcpListener, directory: &Path, id: u8, peers: Vec<TcpStream>) -> anyhow::Result<()> {
     loadgen::measure::process::raise_open_files_limit();
     rustix::net::listen(listener, 4096)?;
     let mut server = FloorServer {
         id,
-        set: epoll::create(epoll::CreateFlags::CLOEXEC)?,
+        epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
         connections: Vec::new(),
         peers: peers.len(),
         dirty: Vec::new(),
@@ -165,17 +162,17 @@ pub fn serve(listener: &TcpListener, directory: &Path, id: u8, peers: Vec<TcpStr
         replies: VecDeque::new(),
     };
     peers.into_iter().try_for_each(|socket| server.add(socket))?;
-    epoll::add(&server.set, listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
+    epoll::add(&server.epoll, listener, EventData::new_u64(LISTENER_TOKEN), EventFlags::IN)?;
     let (mut events, mut input) = (Vec::with_capacity(EVENTS_MAX), vec![0; BYTES_MAX]);
     loop {
         let limit = (!server.dirty.is_empty()).then_some(&RETRY);
-        match epoll::wait(&server.set, spare_capacity(&mut events), limit) {
+        match epoll::wait(&server.epoll, spare_capacity(&mut events), limit) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
         for event in events.drain(..) {
             match event.data.u64() {
-                LISTENER => server.add(listener.accept()?.0)?,
+                LISTENER_TOKEN => server.add(listener.accept()?.0)?,
                 index => server.read(index as usize, &mut input)?,
             }
         }
@@ -189,7 +186,7 @@ impl FloorServer {
     fn add(&mut self, socket: TcpStream) -> io::Result<()> {
         socket.set_nodelay(true)?;
         socket.set_nonblocking(true)?;
-        epoll::add(&self.set, &socket, EventData::new_u64(self.connections.len() as u64), EventFlags::IN)?;
+        epoll::add(&self.epoll, &socket, EventData::new_u64(self.connections.len() as u64), EventFlags::IN)?;
         self.connections.push(FloorConnection { socket: Some(socket), ..FloorConnection::default() });
         Ok(())
     }
@@ -203,7 +200,7 @@ impl FloorServer {
         let (mut unread, mut used) = (std::mem::take(&mut connection.unread), 0);
         unread.extend_from_slice(&input[..received]);
         loop {
-            // A four-letter command reads as a long frame.
+            // A four-letter command decodes as an oversized frame, which closes its connection.
             let Ok(message) = frame::cut(&unread[used..], BYTES_MAX) else {
                 self.connections[index].socket = None;
                 return Ok(());
@@ -224,9 +221,9 @@ impl FloorServer {
     fn take_request(&mut self, index: usize, request: &[u8]) -> anyhow::Result<()> {
         let connection = &mut self.connections[index];
         let has_session = std::mem::replace(&mut connection.has_session, true);
-        let is = |op: OpCode| request.get(4..8) == Some(&(op as i32).to_be_bytes());
-        // A read behind a write is logged too, which keeps the replies in order.
-        if !has_session || is(OpCode::Ping) || is(OpCode::GetData) && connection.unanswered == 0 {
+        let has_op = |op: OpCode| request.get(4..8) == Some(&(op as i32).to_be_bytes());
+        // A read that follows an unanswered write is logged too, which keeps the replies in order.
+        if !has_session || has_op(OpCode::Ping) || has_op(OpCode::GetData) && connection.unanswered == 0 {
             return put_reply(request, has_session, self.output(index)).context("a malformed request");
         }
         connection.unanswered += 1;

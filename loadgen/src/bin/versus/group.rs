@@ -1,6 +1,7 @@
-//! The servers that one side of a comparison consists of: one alone, or an ensemble of three on loopback.
+//! A group: the servers of one of the two compared products. It is a standalone server, or an ensemble of
+//! three on loopback.
 
-use crate::servers::{ANSWER_TIMEOUT, EnsembleMember, Make, Place, Server, free_ports};
+use crate::servers::{ANSWER_TIMEOUT, EnsembleMember, Product, Server, ServerConfig, free_ports};
 use anyhow::{Context, anyhow, ensure};
 use loadgen::{
     connection::{
@@ -9,7 +10,7 @@ use loadgen::{
     },
     measure::process::{cpu_of_threads, usage_of_all},
     units::ByteRange,
-    workload::operation::{Mode, put_create},
+    workload::operation::{Mode, literal, put_create},
 };
 use rustix::fs::{major, minor};
 use std::{
@@ -26,63 +27,56 @@ use zkfast_wire::OpCode;
 /// How long an ensemble may take to serve again after the loss of its leader, or to take a member back.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A number in a file of the kernel.
+/// The number at `index` in a file of /proc or /sys.
 fn field(path: &Path, index: usize) -> Option<u64> {
     fs::read_to_string(path).ok()?.split_whitespace().nth(index)?.parse().ok()
 }
 
+/// The index of the time slices in /proc/PID/schedstat, and of the flushes in a disk's stat file.
+const SCHEDSTAT_TIME_SLICES: usize = 2;
+const DISK_STAT_FLUSHES: usize = 15;
+
 /// One server or three.
 #[derive(Debug)]
 pub struct Group {
-    /// Which kind.
-    pub make: Make,
-    /// All of them.
+    pub product: Product,
     pub hosts: Hosts,
     members: Vec<Server>,
-    /// How many loads it has had.
+    /// The number of loads so far. Each gets a root of its own.
     pub loads: Cell<u64>,
     /// The number of keys that the loads have created, and the size of their values.
     pub keys: Cell<Option<(u64, ByteRange)>>,
 }
 
 impl Group {
-    fn new(make: Make, hosts: Hosts, members: Vec<Server>) -> Self {
-        Self { make, hosts, members, loads: Cell::new(0), keys: Cell::new(None) }
+    fn new(product: Product, hosts: Hosts, members: Vec<Server>) -> Self {
+        Self { product, hosts, members, loads: Cell::new(0), keys: Cell::new(None) }
     }
 
     /// Starts `count` servers beneath `directory` and waits until each opens sessions. `lines` are added to
     /// each `zoo.cfg`.
-    ///
-    /// # Errors
-    /// If one does not; the end of its log is in the error.
-    pub fn start(make: &Make, directory: &Path, count: usize, lines: &str) -> anyhow::Result<Self> {
+    pub fn start(product: &Product, directory: &Path, count: usize, lines: &str) -> anyhow::Result<Self> {
         let mut ports = free_ports(3 * count)?;
         let peer_ports = ports.split_off(count);
         let hosts: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let hosts = Hosts::parse(&hosts.join(","))?;
-        let mut members = Vec::new();
         if let [port] = ports[..] {
-            members.push(Server::start(make, directory, port, lines.to_owned())?);
-            return Ok(Self::new(make.clone(), hosts, members));
+            return Ok(Self::of(Server::start(product, directory, port, lines.to_owned())?, hosts));
         }
-        for (index, port) in ports.into_iter().enumerate() {
-            let id = u8::try_from(index + 1)?;
+        let mut members = Vec::new();
+        for (id, port) in (1..).zip(ports) {
             let member = Some(EnsembleMember { id, peer_ports: peer_ports.as_chunks().0.to_vec() });
+            let directory = directory.join(id.to_string());
             members.push(Server::spawn(
-                make,
-                Place { directory: directory.join(id.to_string()), port, member, lines: lines.to_owned() },
+                product,
+                ServerConfig { directory, port, member, lines: lines.to_owned() },
             )?);
         }
-        for member in &mut members {
-            member.wait()?;
-        }
-        Ok(Self::new(make.clone(), hosts, members))
+        members.iter_mut().try_for_each(Server::wait)?;
+        Ok(Self::new(product.clone(), hosts, members))
     }
 
     /// Kills all members and starts them on their data, each with its further lines of `zoo.cfg`.
-    ///
-    /// # Errors
-    /// If one does not serve again.
     pub fn restart(&mut self, lines: &[String]) -> anyhow::Result<()> {
         assert_eq!(lines.len(), self.members.len());
         self.members.iter_mut().for_each(Server::kill);
@@ -97,31 +91,32 @@ impl Group {
         self.members.iter().map(Server::data_directory).collect()
     }
 
-    /// A server alone, which is loaded through `hosts`.
+    /// A group of one standalone server, which the loads reach through `hosts`.
     pub fn of(server: Server, hosts: Hosts) -> Self {
-        Self::new(server.make.clone(), hosts, vec![server])
+        Self::new(server.product.clone(), hosts, vec![server])
     }
 
     /// CPU time so far of zkfast's pipelines, of its client cores, and of the whole processes; nanoseconds.
-    ///
-    /// # Errors
-    /// If a process has ended.
     pub fn cpu(&self) -> anyhow::Result<[u64; 3]> {
         let pids = self.pids();
-        let of = |name| pids.iter().map(|pid| cpu_of_threads(*pid, name)).sum();
-        Ok([of("pipeline"), of("client-"), usage_of_all(&pids)?.unwrap_or_default().cpu])
+        let of_threads = |name| pids.iter().map(|pid| cpu_of_threads(*pid, name)).sum();
+        Ok([of_threads("pipeline"), of_threads("client-"), usage_of_all(&pids)?.unwrap_or_default().cpu])
     }
 
     /// CPU time so far of HotSpot's JIT compiler threads, nanoseconds.
     pub fn compiler_cpu(&self) -> u64 {
-        let of = |pid| cpu_of_threads(pid, "C1 Compiler") + cpu_of_threads(pid, "C2 Compiler");
-        self.pids().into_iter().map(of).sum()
+        let compiler_cpu = |pid| cpu_of_threads(pid, "C1 Compiler") + cpu_of_threads(pid, "C2 Compiler");
+        self.pids().into_iter().map(compiler_cpu).sum()
     }
 
-    /// How often the servers' present threads have got a CPU.
+    /// The context switches so far of the servers' current threads.
     pub fn context_switches(&self) -> u64 {
         let threads = self.pids().into_iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")));
-        threads.flatten().flatten().filter_map(|thread| field(&thread.path().join("schedstat"), 2)).sum()
+        threads
+            .flatten()
+            .flatten()
+            .filter_map(|thread| field(&thread.path().join("schedstat"), SCHEDSTAT_TIME_SLICES))
+            .sum()
     }
 
     /// The cache flushes of the servers' disk so far. The kernel merges concurrent ones, and a disk that
@@ -131,15 +126,12 @@ impl Group {
         let device =
             directory.ancestors().find_map(|path| path.metadata().ok()).map_or(0, |found| found.dev());
         let path = PathBuf::from(format!("/sys/dev/block/{}:{}", major(device), minor(device)));
-        // Only the whole disk counts them.
+        // The kernel counts flushes for the whole disk, not for a partition.
         let file = if path.join("partition").exists() { "../stat" } else { "stat" };
-        field(&path.join(file), 15).unwrap_or(0)
+        field(&path.join(file), DISK_STAT_FLUSHES).unwrap_or(0)
     }
 
     /// Resident memory of all of them together, MB.
-    ///
-    /// # Errors
-    /// If a process has ended.
     pub fn resident_mb(&self) -> anyhow::Result<f64> {
         Ok(usage_of_all(&self.pids())?.unwrap_or_default().resident_bytes as f64 / 1e6)
     }
@@ -149,20 +141,17 @@ impl Group {
         self.members.iter().map(|member| member.log.display().to_string()).collect::<Vec<_>>().join(", ")
     }
 
-    /// Process ids.
     pub fn pids(&self) -> Vec<u32> {
         self.members.iter().map(Server::pid).collect()
     }
 
-    /// Halts all of them, so that they take no CPU time while the others are measured.
+    /// Suspends the servers, so that they take no CPU time while the other group is measured.
     pub fn pause(&self) {
         self.members.iter().for_each(Server::pause);
     }
 
-    /// Lets them run again, and waits until all of them open sessions: an ensemble that was halted for long elects again.
-    ///
-    /// # Errors
-    /// If they do not.
+    /// Resumes the servers. An ensemble may need an election after a long suspension, so this waits until its
+    /// members open sessions.
     pub fn resume(&mut self) -> anyhow::Result<()> {
         self.members.iter().for_each(Server::resume);
         if self.members.len() > 1 {
@@ -171,10 +160,7 @@ impl Group {
         Ok(())
     }
 
-    /// Which member leads.
-    ///
-    /// # Errors
-    /// If none says so.
+    /// The index of the leader.
     pub fn leader(&self) -> anyhow::Result<usize> {
         let leads = |host| four_letter_word(host, "srvr").is_ok_and(|text| text.contains("Mode: leader"));
         self.hosts.list.iter().position(leads).context("no member reports Mode: leader")
@@ -186,19 +172,14 @@ impl Group {
     }
 
     /// Starts a member that was killed, on its data, and waits until it serves.
-    ///
-    /// # Errors
-    /// If it does not.
     pub fn revive(&mut self, member: usize) -> anyhow::Result<()> {
         let dead = self.members.remove(member);
         self.members.insert(member, dead.spawn_again("")?);
         self.members[member].wait()
     }
 
-    /// Kills the leader and returns the time until a survivor has accepted a write; then takes the dead one back.
-    ///
-    /// # Errors
-    /// If no survivor accepts one within a minute.
+    /// Kills the leader, and returns the time until a survivor has accepted a write. Then restarts the killed
+    /// server. Fails after 60 s.
     pub fn lose_leader(&mut self, round: usize) -> anyhow::Result<Duration> {
         let leader = self.leader()?;
         let survivors: Vec<_> = (0..self.hosts.list.len()).filter(|at| *at != leader).collect();
@@ -210,19 +191,13 @@ impl Group {
             let (host, report) = (self.hosts.list[survivor].clone(), report.clone());
             thread::spawn(move || {
                 while killed.elapsed() < TIMEOUT {
-                    // Refused, closed or cut off: ask again at once, as a client in a hurry does.
+                    // After any failure, retry at once, as an impatient client does.
                     if let Ok(mut client) = Client::connect_within(&host, 30_000, ANSWER_TIMEOUT) {
                         let path = format!("/after-{round}-{survivor}");
-                        let created = client.call(OpCode::Create, |out| {
-                            put_create(
-                                out,
-                                |out| out.extend_from_slice(path.as_bytes()),
-                                b"",
-                                Mode::Persistent,
-                            );
-                        });
+                        let create = |out: &mut _| put_create(out, literal(&path), b"", Mode::Persistent);
+                        let created = client.call(OpCode::Create, create);
                         if created.is_ok_and(|(code, _)| code.is_ok()) {
-                            // Nobody listens if the other was first.
+                            // The send fails if the other survivor was faster.
                             let _ = report.send(killed.elapsed());
                             client.close();
                             return;

@@ -1,4 +1,5 @@
-//! The limit: a server that answers ZooKeeper's frames without a tree, a log or sessions.
+//! The server of the rows `limit-*`. It answers ZooKeeper's frames without a tree, a log or sessions, and so
+//! shows the highest rate (the *limit*) that any server could reach.
 //!
 //! It pays only what every server must: one read and one write per ready connection, and replies of the real size. Its rate is
 //! therefore what the kernel and the load generator allow. Writes block, so it suits only clients that read their replies.
@@ -21,9 +22,10 @@ use zkfast_wire::{ConnectResponse, Decoder, ErrorCode, OpCode, SessionId, Stat, 
 /// The data of every znode: loadgen's default size.
 const VALUE: [u8; 100] = [b'.'; 100];
 const STAT: [u8; Stat::ENCODED_BYTES] = [0; Stat::ENCODED_BYTES];
-/// Of a read and of a frame. A four-letter command reads as a longer frame, and closes its connection.
+/// The largest read, and the largest frame. A four-letter command decodes as a longer frame, which closes its
+/// connection.
 pub const BYTES_MAX: usize = 64 << 10;
-/// Of one wait.
+/// The most events of one epoll wait.
 pub const EVENTS_MAX: usize = 1024;
 
 /// The protocol state of one connection.
@@ -86,35 +88,32 @@ fn answer(request: &[u8], out: &mut Vec<u8>) -> Option<()> {
 }
 
 /// Serves until the process ends, with as many threads for clients as zkfast has with `cores`.
-///
-/// # Errors
-/// If a connection cannot be accepted.
 pub fn serve(listener: &TcpListener, cores: usize) -> io::Result<()> {
     loadgen::measure::process::raise_open_files_limit();
     // The default backlog would make most of 1,000 clients wait for a retransmission.
     rustix::net::listen(listener, 4096)?;
     let mut threads = Vec::new();
     for _ in 1..cores.max(2) {
-        let (set, (sender, accepted)) = (epoll::create(epoll::CreateFlags::CLOEXEC)?, mpsc::channel());
-        threads.push((set.try_clone()?, sender));
-        thread::spawn(move || serve_clients(&set, &accepted));
+        let (epoll, (sender, accepted)) = (epoll::create(epoll::CreateFlags::CLOEXEC)?, mpsc::channel());
+        threads.push((epoll.try_clone()?, sender));
+        thread::spawn(move || serve_clients(&epoll, &accepted));
     }
-    for (socket, (set, sender)) in listener.incoming().zip(threads.iter().cycle()) {
+    for (socket, (epoll, sender)) in listener.incoming().zip(threads.iter().cycle()) {
         let socket = Arc::new(socket?);
         socket.set_nodelay(true)?;
         // The thread must have the socket before its first event.
         sender.send(socket.clone()).map_err(io::Error::other)?;
         let flags = EventFlags::IN | EventFlags::RDHUP | EventFlags::ET;
-        epoll::add(set, &socket, EventData::new_u64(socket.as_raw_fd() as u64), flags)?;
+        epoll::add(epoll, &socket, EventData::new_u64(socket.as_raw_fd() as u64), flags)?;
     }
     Ok(())
 }
 
-fn serve_clients(set: &OwnedFd, accepted: &mpsc::Receiver<Arc<TcpStream>>) {
+fn serve_clients(epoll: &OwnedFd, accepted: &mpsc::Receiver<Arc<TcpStream>>) {
     let (mut events, mut input, mut out) = (Vec::with_capacity(EVENTS_MAX), vec![0; BYTES_MAX], Vec::new());
     let mut by_descriptor = Vec::new();
     // A process that was suspended gets EINTR.
-    while let Ok(_) | Err(Errno::INTR) = epoll::wait(set, spare_capacity(&mut events), None) {
+    while let Ok(_) | Err(Errno::INTR) = epoll::wait(epoll, spare_capacity(&mut events), None) {
         for socket in accepted.try_iter() {
             let at = socket.as_raw_fd() as usize;
             by_descriptor.resize_with(by_descriptor.len().max(at + 1), || None);

@@ -1,10 +1,11 @@
-//! The rows that take minutes: three servers at production size, and the cost of a write as zkfast's tree grows.
+//! The rows that take minutes. `long-*` compare three servers at production size, and `growth-*` show the
+//! cost of a write as zkfast's tree grows. A *side* is one of the two compared products.
 
 use crate::{
     metered::{MeteredGroup, WriteCost},
     records,
-    rows::{Compared, Goal, Lengths, NO_FLOOR, Row, RowKind, RowLoad, settings_of},
-    servers::Make,
+    rows::{Compared, Goal, Lengths, NO_GOAL, Row, RowKind, RowLoad, settings_of},
+    servers::Product,
     table::{self, Spread, verdict},
 };
 use loadgen::units::{show_count, three_digits};
@@ -50,11 +51,12 @@ pub const GROWTH: [(&str, u64); 3] = [("growth-100k", 1), ("growth-1m", 10), ("g
 const GROWTH_MAX: f64 = 3.5;
 
 impl SharedTree {
-    /// With their full ids. Plain text comes first, because servers do not switch back from TLS.
+    /// The rows of this tree, with their full ids. Plain text comes first, because servers do not switch back
+    /// from TLS.
     fn rows(&self) -> impl Iterator<Item = (String, Row)> {
         [("plain", false), ("tls", true)].into_iter().flat_map(|(suffix, tls)| {
             self.loads.iter().map(move |&(id, load, rate)| {
-                let goal = Goal { rate: if tls { 0.0 } else { rate }, p99: 0.0, cpu: 0.0 };
+                let goal = Goal { rate: if tls { 0.0 } else { rate }, ..NO_GOAL };
                 (format!("{id}-{suffix}"), Row { id, servers: 3, tls, load, goal, kind: RowKind::Disk })
             })
         })
@@ -72,15 +74,13 @@ pub fn ids() -> impl Iterator<Item = String> {
 
 /// The command line's choices for long measurements.
 pub struct LongRun<'a> {
-    /// The two sides.
-    pub makes: &'a [Make; 2],
+    pub products: &'a [Product; 2],
     /// Their names in the tables.
     pub names: [&'a str; 2],
-    /// Of measurements and warm-ups.
     pub lengths: Lengths,
     /// The size of a large tree.
     pub znodes: u64,
-    /// For how long in all a side is measured while it lacks a snapshot per server.
+    /// The longest total time for which a side is measured while it has not written a snapshot per server.
     pub until_snapshots: Duration,
     /// Whether a row is selected.
     pub wanted: &'a dyn Fn(&str) -> bool,
@@ -91,27 +91,27 @@ pub struct LongRun<'a> {
 impl LongRun<'_> {
     /// Starts three servers for each side, with the tree of loadgen's `arguments`.
     pub fn start(&self, arguments: &str) -> anyhow::Result<[MeteredGroup; 2]> {
-        let start = |at: usize| MeteredGroup::start(&self.makes[at], (self.scratch)()?, 3, arguments);
+        let start = |at: usize| MeteredGroup::start(&self.products[at], (self.scratch)()?, 3, arguments);
         Ok([start(0)?, start(1)?])
     }
 
     /// Measures and prints the `long-` rows; `false` if a row fails or misses a goal.
     pub fn compare(&self) -> bool {
-        let mut reached = true;
+        let mut meets_goals = true;
         for tree in &TREES {
             let mut kept = None;
             for (id, row) in tree.rows().filter(|(id, _)| (self.wanted)(id)) {
                 records::begin(&id);
-                reached &= self.compare_row(tree, row, &mut kept).unwrap_or_else(|error| {
+                meets_goals &= self.compare_row(tree, row, &mut kept).unwrap_or_else(|error| {
                     records::report(&error);
                     false
                 });
             }
         }
-        reached
+        meets_goals
     }
 
-    /// Leaves the servers in `kept` for the next row, unless it fails.
+    /// Measures and prints one row. If that succeeds, its servers stay in `kept` for the next row.
     fn compare_row(
         &self,
         tree: &SharedTree,
@@ -127,12 +127,8 @@ impl LongRun<'_> {
         let (mut samples, mut costs) = ([Vec::new(), Vec::new()], [WriteCost::default(); 2]);
         for pair in 1..=self.lengths.pairs {
             for at in 0..2 {
-                samples[at].push(sides[at].measure(
-                    &arguments,
-                    pair,
-                    self.lengths.measure,
-                    &mut costs[at],
-                )?);
+                let sample = sides[at].measure(&arguments, pair, self.lengths.measure, &mut costs[at])?;
+                samples[at].push(sample);
             }
         }
         // These measurements form no pairs, so they count only in the totals.
@@ -149,8 +145,8 @@ impl LongRun<'_> {
         *kept = Some(sides);
         let znodes = show_count(settings_of(&arguments)?.plan.keys.count);
         let title = format!("{}, {znodes} znodes, {:?}", table::title(&row), self.lengths.measure);
-        let goal = if matches!(self.makes[0], Make::Zkfast { .. }) { NO_FLOOR } else { row.goal };
-        let (lines, mut reached) = table::show_row(&title, &Row { goal, ..row }, self.names, &compared);
+        let goal = if matches!(self.products[0], Product::Zkfast { .. }) { NO_GOAL } else { row.goal };
+        let (lines, mut meets_goals) = table::show_row(&title, &Row { goal, ..row }, self.names, &compared);
         let [[first_rate, first_cpu], [rate, cpu]] = costs.map(|cost| cost.overall());
         let [rate, cpu] = [rate / first_rate, first_cpu / cpu].map(three_digits);
         let overall = format!("| {title} | - all measurements | ops/s x {rate}, CPU / {cpu} |||||||||");
@@ -159,22 +155,19 @@ impl LongRun<'_> {
         if row.id == SNAPSHOT_ROW {
             let holds = !costs[1].has_enough_snapshots() || costs[1].snapshot_ratio() <= 1.0;
             println!("| {title} | goal | | | | <= 1, or too few snapshots to judge: {} | |", verdict(holds));
-            reached &= holds;
+            meets_goals &= holds;
         }
-        Ok(reached)
+        Ok(meets_goals)
     }
 
     /// Measures and prints the `growth-` rows; `false` if the goal is missed.
-    ///
-    /// # Errors
-    /// If the server or a load fails.
     pub fn growth(&self) -> anyhow::Result<bool> {
         let mut costs = Vec::new();
         for (id, tenths) in GROWTH.into_iter().filter(|(id, _)| (self.wanted)(id)) {
             records::begin(id);
             let znodes = self.znodes.saturating_mul(tenths).div_ceil(10);
             let arguments = format!("{} --depth 4 --znodes {znodes}", SETS.arguments()?);
-            let side = MeteredGroup::start(&self.makes[1], (self.scratch)()?, 1, &arguments)?;
+            let side = MeteredGroup::start(&self.products[1], (self.scratch)()?, 1, &arguments)?;
             side.warm(&arguments, self.lengths)?;
             let mut cost = WriteCost::default();
             for pair in 1..=self.lengths.pairs {
@@ -183,10 +176,8 @@ impl LongRun<'_> {
             if costs.is_empty() {
                 println!("\n{}", WriteCost::HEAD);
             }
-            println!(
-                "{}",
-                cost.show(&format!("{}, {} znodes", SETS.title(), show_count(znodes)), self.names[1])
-            );
+            let title = format!("{}, {} znodes", SETS.title(), show_count(znodes));
+            println!("{}", cost.show(&title, self.names[1]));
             costs.push(cost);
         }
         if costs.len() < 2 {

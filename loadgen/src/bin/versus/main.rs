@@ -1,8 +1,9 @@
 //! zkfast against Apache ZooKeeper on this machine: both are started and loaded alternately, A B A B, and the tables of
 //! docs/reference/benchmarks.md come out. `cargo run --release -p loadgen --bin versus`.
 //!
-//! Only the ratio of the two means something: machines differ and are noisy, so each measurement of the one is set
-//! against that of the other right beside it, while the other is halted.
+//! A *row* is one kind of measurement, and a *side* is one of the two servers. Only the ratio between the
+//! sides is meaningful, because machines differ and are noisy. So each measurement of one side is paired with
+//! the next of the other, and the idle side is suspended.
 
 use anyhow::ensure;
 use clap::Parser;
@@ -36,8 +37,8 @@ mod warmup;
 
 use group::Group;
 use rows::{Compared, Lengths, ROWS, Row, RowKind};
-use servers::Make;
-use table::Spread;
+use servers::Product;
+use table::{Spread, verdict};
 
 /// Ids of the rows that are not loads.
 const OTHER_ROWS: [&str; 6] =
@@ -45,7 +46,7 @@ const OTHER_ROWS: [&str; 6] =
 
 /// The default length of a measurement.
 const SHORT: Duration = Duration::from_secs(2);
-/// The same in the rows that must include snapshots and garbage collections.
+/// The default length in the rows that must include snapshots and garbage collections.
 const LONG: Duration = Duration::from_secs(20);
 
 /// Compare zkfast with Apache ZooKeeper
@@ -153,7 +154,7 @@ fn ids() -> impl Iterator<Item = String> {
     short.chain(long::ids()).chain(curve::CURVES.map(|(id, ..)| id.to_owned()))
 }
 
-/// `false` if a goal is missed.
+/// Measures the selected rows. Returns `false` if a goal is missed.
 fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     if let Some(port) = arguments.serve_limit {
         limit::serve(&TcpListener::bind(("127.0.0.1", port))?, arguments.cores)?;
@@ -179,32 +180,32 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     ensure!(arguments.pairs > 0 && arguments.scale_pairs > 0, "at least one pair is needed");
     let named = |id: &str| arguments.rows.iter().any(|row| id.starts_with(row.as_str()));
     let wanted = |id: &str| arguments.rows.is_empty() || named(id);
-    let zkfast = |binary: &Path| -> anyhow::Result<Make> {
-        Ok(Make::Zkfast { binary: std::path::absolute(binary)?, cores: arguments.cores })
+    let zkfast = |binary: &Path| -> anyhow::Result<Product> {
+        Ok(Product::Zkfast { binary: std::path::absolute(binary)?, cores: arguments.cores })
     };
     let downloaded = Some(Path::new(servers::DOWNLOADED_JARS)).filter(|jars| jars.exists());
-    let apache = Make::Apache {
+    let apache = Product::Apache {
         jars: arguments.apache.as_deref().or(downloaded).map(std::path::absolute).transpose()?,
         heap_mb: None,
     };
-    let (makes, names) = match (&arguments.before, arguments.self_test) {
+    let (products, names) = match (&arguments.before, arguments.self_test) {
         (Some(before), _) => ([zkfast(before)?, zkfast(&arguments.zkfast)?], ["before", "zkfast"]),
         (None, true) => ([apache.clone(), apache], ["Apache", "Apache again"]),
         (None, false) => ([apache, zkfast(&arguments.zkfast)?], ["Apache", "zkfast"]),
     };
     let (limit, etcd) = (
-        Make::Limit { cores: arguments.cores },
-        Make::Etcd { programs: std::path::absolute(&arguments.etcd)? },
+        Product::Limit { cores: arguments.cores },
+        Product::Etcd { programs: std::path::absolute(&arguments.etcd)? },
     );
-    let rival = |row: &Row| match row.kind {
+    let baseline = |row: &Row| match row.kind {
         RowKind::Disk | RowKind::Tmpfs => None,
         RowKind::Limit => Some(&limit),
-        RowKind::Floor => Some(&Make::Floor),
+        RowKind::Floor => Some(&Product::Floor),
         RowKind::Etcd => Some(&etcd),
     };
     let chosen = ROWS.iter().filter(|row| named(row.id) || (row.kind == RowKind::Disk && wanted(row.id)));
     for row in chosen.clone() {
-        rival(row).unwrap_or(&makes[0]).check()?;
+        baseline(row).unwrap_or(&products[0]).check()?;
         ensure!(
             row.kind != RowKind::Tmpfs || is_tmpfs(&arguments.tmpfs),
             "{} is not a tmpfs; name one with --tmpfs",
@@ -212,9 +213,9 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
         );
     }
     if ids().skip(ROWS.len()).any(|id| wanted(&id) && long::GROWTH.iter().all(|(alone, _)| id != *alone)) {
-        makes[0].check()?;
+        products[0].check()?;
     }
-    makes[1].check()?;
+    products[1].check()?;
     ensure!(arguments.directory.is_dir(), "{} is not a directory", arguments.directory.display());
     records::open(&arguments.directory, arguments.logs.as_deref(), arguments.json.as_deref())?;
     // The servers inherit the limit.
@@ -225,61 +226,61 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
         warmup_min: arguments.warmup,
         warmup_max: arguments.max_warmup,
     };
-    let mut reached = true;
-    let (mut head, mut kept) = (false, None);
+    let mut meets_goals = true;
+    let (mut has_heading, mut kept) = (false, None);
     for row in chosen {
         records::begin(row.id);
-        let makes = [rival(row).unwrap_or(&makes[0]).clone(), makes[1].clone()];
-        let names = [rival(row).map_or(names[0], Make::name), names[1]];
+        let products = [baseline(row).unwrap_or(&products[0]).clone(), products[1].clone()];
+        let names = [baseline(row).map_or(names[0], Product::name), names[1]];
         let parent = if row.kind == RowKind::Tmpfs { &arguments.tmpfs } else { &arguments.directory };
-        let compared = match rows::measure(row, &makes, scratch(parent)?, lengths, &mut kept) {
+        let compared = match rows::measure(row, &products, scratch(parent)?, lengths, &mut kept) {
             Ok(Some(compared)) => compared,
             Ok(None) => continue,
-            // One that cannot form an ensemble, or lacks what TLS takes, must not keep the other rows from being measured.
+            // A server that cannot form an ensemble or use TLS must not prevent the other rows.
             Err(error) if row.servers > 1 || row.tls => {
                 records::report(&error);
-                reached = false;
+                meets_goals = false;
                 continue;
             }
             Err(error) => return Err(error),
         };
-        if !head {
+        if !has_heading {
             println!("{}", table::HEAD);
-            head = true;
+            has_heading = true;
         }
         table::record(names, &compared);
-        let goal = if matches!(makes[0], Make::Zkfast { .. }) { rows::NO_FLOOR } else { row.goal };
-        let (lines, row_reached) =
+        let goal = if matches!(products[0], Product::Zkfast { .. }) { rows::NO_GOAL } else { row.goal };
+        let (lines, row_meets_goals) =
             table::show_row(&table::title(row), &Row { goal, ..*row }, names, &compared);
         print!("{lines}");
-        reached &= row_reached;
+        meets_goals &= row_meets_goals;
     }
     drop(kept);
-    let begins = |id: &str| {
+    let begin_if_wanted = |id: &str| {
         records::begin(id);
         wanted(id)
     };
-    // It sets zkfast against itself.
-    if begins("admin") && !arguments.self_test {
-        reached &= beside_http(arguments, &makes[1], lengths)?;
+    // The row `admin` compares zkfast with itself, so `--self-test` skips it.
+    if begin_if_wanted("admin") && !arguments.self_test {
+        meets_goals &= admin_row(arguments, &products[1], lengths)?;
     }
-    if begins("bystander") {
-        reached &= beside_saturation(arguments, &makes, names, lengths)?;
+    if begin_if_wanted("bystander") {
+        meets_goals &= bystander_row(arguments, &products, names, lengths)?;
     }
-    if begins("znodes") {
-        reached &= nodes(arguments, &makes, names)?;
+    if begin_if_wanted("znodes") {
+        meets_goals &= nodes(arguments, &products, names)?;
     }
-    if begins("sessions") {
-        reached &= sessions(arguments, &makes, names)?;
+    if begin_if_wanted("sessions") {
+        meets_goals &= sessions(arguments, &products, names)?;
     }
-    if begins("three-leader-kill") {
-        reached &= leader_kills(arguments, &makes, names)?;
+    if begin_if_wanted("three-leader-kill") {
+        meets_goals &= leader_kills(arguments, &products, names)?;
     }
-    if begins("three-follower-kill") {
-        reached &= follower_kills(arguments, &makes, names)?;
+    if begin_if_wanted("three-follower-kill") {
+        meets_goals &= follower_kills(arguments, &products, names)?;
     }
     let long = long::LongRun {
-        makes: &makes,
+        products: &products,
         names,
         lengths: Lengths { measure: arguments.seconds.unwrap_or(LONG), ..lengths },
         znodes: arguments.znodes,
@@ -287,10 +288,10 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
         wanted: &named,
         scratch: &|| scratch(&arguments.directory),
     };
-    reached &= long.compare();
-    reached &= long.growth()?;
-    reached &= curve::measure(&long, &arguments.svg)?;
-    Ok(reached)
+    meets_goals &= long.compare();
+    meets_goals &= long.growth()?;
+    meets_goals &= curve::measure(&long, &arguments.svg)?;
+    Ok(meets_goals)
 }
 
 fn scratch(parent: &Path) -> anyhow::Result<tempfile::TempDir> {
@@ -302,22 +303,20 @@ fn is_tmpfs(directory: &Path) -> bool {
     rustix::fs::statfs(directory).is_ok_and(|mount| mount.f_type == 0x0102_1994)
 }
 
-/// Prints one line of a row about size; `goal` limits the median of the second server.
-fn line(what: &str, names: [&str; 2], values: &[Vec<f64>; 2], unit: &str, goal: f64) -> bool {
+/// One value from each measurement, for the first two sides in `samples`.
+fn column<T>(samples: &[Vec<T>], value: impl Fn(&T) -> f64) -> [Vec<f64>; 2] {
+    [0, 1].map(|side| samples[side].iter().map(&value).collect())
+}
+
+/// Prints a table line with the values of both sides. Returns whether the second side's median is at most
+/// `goal`. A goal of 0 means that there is none.
+fn print_line(label: &str, names: [&str; 2], values: &[Vec<f64>; 2], unit: &str, goal: f64) -> bool {
     let spreads = [0, 1].map(|at| Spread::of(values[at].iter().copied()));
-    records::write(&records::Record::Medians { what, medians: spreads.map(|spread| spread.median), unit });
+    records::write(&records::Record::Medians { label, medians: spreads.map(|spread| spread.median), unit });
     let holds = goal == 0.0 || spreads[1].median <= goal;
-    let verdict = match goal {
-        0.0 => String::new(),
-        _ => format!("<= {goal} {unit}: {}", if holds { "pass" } else { "**FAIL**" }),
-    };
-    println!(
-        "| {what} | {} {} {unit} | {} {} {unit} | {verdict} |",
-        names[0],
-        spreads[0].show(),
-        names[1],
-        spreads[1].show()
-    );
+    let result = if goal == 0.0 { String::new() } else { format!("<= {goal} {unit}: {}", verdict(holds)) };
+    let [first, second] = [0, 1].map(|at| format!("{} {} {unit}", names[at], spreads[at].show()));
+    println!("| {label} | {first} | {second} | {result} |");
     holds
 }
 
@@ -325,138 +324,127 @@ fn line(what: &str, names: [&str; 2], values: &[Vec<f64>; 2], unit: &str, goal: 
 type Memory = [[Vec<f64>; 2]; 2];
 
 fn show_memory(names: [&str; 2], [start, end]: &Memory) {
-    line("RSS at start", names, start, "MB", 0.0);
-    line("RSS at end", names, end, "MB", 0.0);
+    print_line("RSS at start", names, start, "MB", 0.0);
+    print_line("RSS at end", names, end, "MB", 0.0);
 }
 
-fn beside_http(arguments: &Arguments, make: &Make, lengths: Lengths) -> anyhow::Result<bool> {
-    /// The p99 of two equal measurements differ by up to so much.
-    const UNMOVED: f64 = 2.0;
+fn admin_row(arguments: &Arguments, product: &Product, lengths: Lengths) -> anyhow::Result<bool> {
+    /// The p99 of two identical measurements differ by up to this factor.
+    const NOISE_FACTOR: f64 = 2.0;
     let directory = scratch(&arguments.directory)?;
     let (all, rates) =
-        admin::measure(make, directory.path(), &arguments.admin_paths, arguments.admin_sets, lengths)?;
-    let pick = |of: fn(&table::Sample) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
+        admin::measure(product, directory.path(), &arguments.admin_paths, arguments.admin_sets, lengths)?;
     let names = ["without", "with"];
     println!(
         "\n| {} sets a second, and requests to the admin port | | | goal |\n|---|---|---|---|",
         arguments.admin_sets
     );
-    line("p50 of sets", names, &pick(|s| s.p50_ms), "ms", 0.0);
-    line("p99 of sets", names, &pick(|s| s.p99_ms), "ms", 0.0);
-    line("CPU beside the cores", names, &pick(|s| s.threads_us[2] * s.rate / 1e4), "%", 0.0);
+    print_line("p50 of sets", names, &column(&all, |s| s.p50_ms), "ms", 0.0);
+    print_line("p99 of sets", names, &column(&all, |s| s.p99_ms), "ms", 0.0);
+    print_line("CPU beside the cores", names, &column(&all, |s| s.threads_us[2] * s.rate / 1e4), "%", 0.0);
     let (first, last) = (all[0][0], all[0][all[0].len() - 1]);
-    line(
-        "memory",
-        ["at start", "at end"],
-        &[vec![first.resident_mb[0]], vec![last.resident_mb[1]]],
-        "MB",
-        0.0,
-    );
+    let memory = [vec![first.resident_mb[0]], vec![last.resident_mb[1]]];
+    print_line("memory", ["at start", "at end"], &memory, "MB", 0.0);
     let rate = Spread::of(rates);
     let [times, at_neighbour] = [1, 2].map(|at| {
         Spread::of(all[0].iter().zip(&all[at]).map(|(without, with)| with.p99_ms / without.p99_ms.max(1e-3)))
     });
     let least = 0.95 * admin::REQUESTS;
-    let holds = [rate.median >= least, times.median <= UNMOVED];
-    let [kept_up, unmoved] = holds.map(|holds| if holds { "pass" } else { "**FAIL**" });
+    let holds = [rate.median >= least, times.median <= NOISE_FACTOR];
+    let [kept_up, unmoved] = holds.map(verdict);
     println!("| requests answered a second | | {} | >= {least}: {kept_up} |", rate.show());
-    println!("| p99 with / p99 without | | {} | <= {UNMOVED}: {unmoved} |", times.show());
+    println!("| p99 with / p99 without | | {} | <= {NOISE_FACTOR}: {unmoved} |", times.show());
     println!("| the same where a neighbour is asked | | {} | |", at_neighbour.show());
     Ok(holds == [true; 2])
 }
 
 /// The median write of one client beside others that saturate writes. It must be at most 25 % slower than on the first server.
-fn beside_saturation(
+fn bystander_row(
     arguments: &Arguments,
-    makes: &[Make; 2],
+    products: &[Product; 2],
     names: [&str; 2],
     lengths: Lengths,
 ) -> anyhow::Result<bool> {
     println!("\n| one set at a time, beside clients that saturate writes | | | goal |\n|---|---|---|---|");
-    let mut reached = true;
+    let mut meets_goals = true;
     let directory = scratch(&arguments.directory)?;
-    let start = |at: usize, name| Group::start(&makes[at], &directory.path().join(name), 1, "");
+    let start = |at: usize, name| Group::start(&products[at], &directory.path().join(name), 1, "");
     let mut groups = [start(0, "a")?, start(1, "b")?];
     for (clients, in_flight) in bystander::LOADS {
         let Compared { samples: all, warmups } =
             bystander::measure(&mut groups, (clients, in_flight), lengths)?;
-        let pick =
-            |of: fn(&bystander::Beside) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
-        let medians = pick(|b| b.median_ms);
+        let medians = column(&all, |b| b.median_ms);
         let goal = (Spread::of(medians[0].iter().copied()).median * 1.25 * 1e3).ceil() / 1e3;
-        reached &= line(&format!("p50 beside {clients} x {in_flight}"), names, &medians, "ms", goal);
+        meets_goals &=
+            print_line(&format!("p50 beside {clients} x {in_flight}"), names, &medians, "ms", goal);
         let ratio = Spread::of(medians[0].iter().zip(&medians[1]).map(|(first, second)| first / second));
         println!("| - ratio | | p50 / {} | |", ratio.show());
-        line("- their sets a second", names, &pick(|b| b.rate), "/s", 0.0);
+        print_line("- their sets a second", names, &column(&all, |b| b.rate), "/s", 0.0);
         println!("| - warm-up | {} {} | {} {} | |", names[0], warmups[0], names[1], warmups[1]);
     }
-    Ok(reached)
+    Ok(meets_goals)
 }
 
-/// Measures each kind `--scale-pairs` times on a fresh directory. They take turns at being first: each leaves the machine's memory
-/// and disk in another state for the next.
-fn afresh<T>(
+/// Measures each side `--scale-pairs` times, each time in a fresh directory. The sides alternate in going
+/// first, because each leaves the machine's memory and disk in another state for the next.
+fn measure_fresh<T>(
     arguments: &Arguments,
-    makes: &[Make; 2],
-    measure: impl Fn(&Make, &Path) -> anyhow::Result<T>,
+    products: &[Product; 2],
+    measure: impl Fn(&Product, &Path) -> anyhow::Result<T>,
 ) -> anyhow::Result<[Vec<T>; 2]> {
     let mut all = [Vec::new(), Vec::new()];
     for pair in 0..arguments.scale_pairs {
         for at in [pair % 2, 1 - pair % 2] {
-            all[at].push(measure(&makes[at], scratch(&arguments.directory)?.path())?);
+            all[at].push(measure(&products[at], scratch(&arguments.directory)?.path())?);
         }
     }
     Ok(all)
 }
 
-fn nodes(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
-    let all = afresh(arguments, makes, |make, directory| scale::nodes(make, directory, arguments.znodes))?;
-    let pick = |of: fn(&scale::Nodes) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
-    println!("\n| {} znodes of 100 bytes | | | goal |\n|---|---|---|---|", arguments.znodes);
-    line("RSS at start", names, &pick(|n| n.empty_mb), "MB", 0.0);
-    let mut reached = line("RSS when loaded", names, &pick(|n| n.resident_mb), "MB", 360.0);
-    reached &= line("RSS after restart", names, &pick(|n| n.restarted_mb), "MB", 360.0);
-    reached &= line("restart to first read", names, &pick(|n| n.restart_s), "s", 2.5);
-    reached &= line("loading through one connection", names, &pick(|n| n.load_s), "s", 8.0);
-    Ok(reached)
-}
-
-fn sessions(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
-    const ROUNDS: usize = 15;
-    let all = afresh(arguments, makes, |make, directory| {
-        scale::sessions(make, directory, arguments.sessions, ROUNDS)
+fn nodes(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
+    let all = measure_fresh(arguments, products, |product, directory| {
+        scale::nodes(product, directory, arguments.znodes)
     })?;
-    let pick =
-        |of: fn(&scale::Sessions) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
-    println!("\n| {} sessions | | | goal |\n|---|---|---|---|", arguments.sessions);
-    let mut reached = true;
-    type Picked = fn(&scale::Sessions) -> scale::LastEvent;
-    let kinds: [(&str, Picked, f64); 2] = [
-        ("set to last event, sessions watch again after it", |s| s.events_alone, 300.0),
-        ("set to last event, sessions read and watch again at once", |s| s.with_rereads, 0.0),
-    ];
-    for (what, of, goal) in kinds {
-        let measurements = |pick: fn(scale::LastEvent) -> f64| {
-            [0, 1].map(|at| all[at].iter().map(|s| pick(of(s))).collect::<Vec<f64>>())
-        };
-        reached &= line(what, names, &measurements(|e| e.median_ms), "ms", goal);
-        line("- fastest round", names, &measurements(|e| e.least_ms), "ms", 0.0);
-        line("- slowest round", names, &measurements(|e| e.most_ms), "ms", 0.0);
-    }
-    reached &= line("memory per idle session", names, &pick(|s| s.idle_kb), "KB", 8.0);
-    line("sessions opened a second", names, &pick(|s| s.connects_per_s), "/s", 0.0);
-    show_memory(names, &[pick(|s| s.resident_mb[0]), pick(|s| s.resident_mb[1])]);
-    Ok(reached)
+    println!("\n| {} znodes of 100 bytes | | | goal |\n|---|---|---|---|", arguments.znodes);
+    print_line("RSS at start", names, &column(&all, |n| n.empty_mb), "MB", 0.0);
+    let mut meets_goals = print_line("RSS when loaded", names, &column(&all, |n| n.loaded_mb), "MB", 360.0);
+    meets_goals &= print_line("RSS after restart", names, &column(&all, |n| n.restarted_mb), "MB", 360.0);
+    meets_goals &= print_line("restart to first read", names, &column(&all, |n| n.restart_s), "s", 2.5);
+    meets_goals &= print_line("loading through one connection", names, &column(&all, |n| n.load_s), "s", 8.0);
+    Ok(meets_goals)
 }
 
-/// Does something to three servers of each kind, `--pairs` times and by turns.
-fn by_turns<T>(
+fn sessions(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
+    const ROUNDS: usize = 15;
+    let all = measure_fresh(arguments, products, |product, directory| {
+        scale::sessions(product, directory, arguments.sessions, ROUNDS)
+    })?;
+    println!("\n| {} sessions | | | goal |\n|---|---|---|---|", arguments.sessions);
+    let mut meets_goals = true;
+    let alone = "set to last event, sessions watch again after it";
+    let with_rereads = "set to last event, sessions read and watch again at once";
+    let print_events = |label, times: fn(&scale::Sessions) -> Spread, goal| {
+        let holds = print_line(label, names, &column(&all, |s| times(s).median), "ms", goal);
+        print_line("- fastest round", names, &column(&all, |s| times(s).least), "ms", 0.0);
+        print_line("- slowest round", names, &column(&all, |s| times(s).most), "ms", 0.0);
+        holds
+    };
+    meets_goals &= print_events(alone, |s| s.events_alone, 300.0);
+    meets_goals &= print_events(with_rereads, |s| s.with_rereads, 0.0);
+    meets_goals &= print_line("memory per idle session", names, &column(&all, |s| s.idle_kb), "KB", 8.0);
+    print_line("sessions opened a second", names, &column(&all, |s| s.connects_per_s), "/s", 0.0);
+    show_memory(names, &[column(&all, |s| s.resident_mb[0]), column(&all, |s| s.resident_mb[1])]);
+    Ok(meets_goals)
+}
+
+/// Starts three servers for each side, and runs `act` on the sides alternately, `--pairs` times.
+fn alternate<T>(
     arguments: &Arguments,
-    makes: &[Make; 2],
+    products: &[Product; 2],
     act: impl Fn(&mut Group, usize) -> anyhow::Result<T>,
 ) -> anyhow::Result<([Vec<T>; 2], Memory)> {
     let directories = [scratch(&arguments.directory)?, scratch(&arguments.directory)?];
-    let start = |at: usize| Group::start(&makes[at], directories[at].path(), 3, "");
+    let start = |at: usize| Group::start(&products[at], directories[at].path(), 3, "");
     let (mut groups, mut all) = ([start(0)?, start(1)?], [Vec::new(), Vec::new()]);
     let resident = |[a, b]: &[Group; 2]| anyhow::Ok([vec![a.resident_mb()?], vec![b.resident_mb()?]]);
     let at_start = resident(&groups)?;
@@ -468,24 +456,28 @@ fn by_turns<T>(
     Ok((all, [at_start, resident(&groups)?]))
 }
 
-/// Kills leaders of three servers, `--pairs` of each kind.
-fn leader_kills(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
+/// The row `three-leader-kill`.
+fn leader_kills(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
     let (all, memory) =
-        by_turns(arguments, makes, |group, round| Ok(group.lose_leader(round)?.as_secs_f64() * 1e3))?;
+        alternate(arguments, products, |group, round| Ok(group.lose_leader(round)?.as_secs_f64() * 1e3))?;
     println!("\n| three servers | | | goal |\n|---|---|---|---|");
     show_memory(names, &memory);
-    Ok(line("kill -9 of the leader to the first accepted write", names, &all, "ms", 300.0))
+    Ok(print_line("kill -9 of the leader to the first accepted write", names, &all, "ms", 300.0))
 }
 
-/// Kills followers of three servers, `--pairs` of each kind.
-fn follower_kills(arguments: &Arguments, makes: &[Make; 2], names: [&str; 2]) -> anyhow::Result<bool> {
-    let (all, memory) = by_turns(arguments, makes, faults::lose_follower)?;
-    let pick =
-        |of: fn(&faults::Disturbance) -> f64| [0, 1].map(|at| all[at].iter().map(of).collect::<Vec<f64>>());
+/// The row `three-follower-kill`.
+fn follower_kills(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
+    let (all, memory) = alternate(arguments, products, faults::lose_follower)?;
     println!("\n| three servers, 1000 sets a second through two of them | | | goal |\n|---|---|---|---|");
-    line("p99 before kill -9 of the third, a follower", names, &pick(|d| d.before_ms), "ms", 0.0);
-    line("p99 after it", names, &pick(|d| d.after_ms), "ms", 0.0);
+    print_line(
+        "p99 before kill -9 of the third, a follower",
+        names,
+        &column(&all, |d| d.before_ms),
+        "ms",
+        0.0,
+    );
+    print_line("p99 after it", names, &column(&all, |d| d.after_ms), "ms", 0.0);
     show_memory(names, &memory);
-    let times = pick(|d| d.after_ms / d.before_ms.max(1e-3));
-    Ok(line("p99 after / p99 before", names, &times, "", 3.0))
+    let times = column(&all, |d| d.after_ms / d.before_ms.max(1e-3));
+    Ok(print_line("p99 after / p99 before", names, &times, "", 3.0))
 }

@@ -1,4 +1,5 @@
-//! The servers of one side of a long measurement, and the cost of their writes.
+//! The servers of one compared product (a *side*) in a long measurement, and the CPU and disk cost of their
+//! writes.
 //!
 //! They are never suspended, because an ensemble that stops for 20 s loses its leader. Instead each load ends with a wait until the
 //! servers are idle. A snapshot in progress thus counts for the load that caused it, and does not disturb the other side.
@@ -8,7 +9,7 @@ use crate::{
     group::Group,
     rows::{self, Lengths},
     secure,
-    servers::Make,
+    servers::Product,
     table::Sample,
     warmup::{self, WarmupEnd},
 };
@@ -20,7 +21,7 @@ use loadgen::{
     workload::{
         keys::KeySpace,
         layout::Values,
-        operation::{Mode, put_create},
+        operation::{Mode, literal, put_create, put_multi_part},
     },
 };
 use serde::Serialize;
@@ -39,9 +40,10 @@ const IDLE_CPU_NS: u64 = 100_000_000;
 const IDLE_DISK_BYTES: u64 = 1 << 20;
 /// Enough for a snapshot of several GB.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// With fewer snapshots per server, one more changes their bytes by more than 33 %.
+/// The fewest snapshots per server for judging their cost. With fewer, one more would add over 33 % to their
+/// bytes.
 const SNAPSHOTS_MIN: f64 = 3.0;
-/// Members that share CPUs need longer to load a large tree and to collect garbage.
+/// Longer timeouts: members that share CPUs need more time to load a large tree and to collect garbage.
 const LIMITS: &str = "initLimit=60\nsyncLimit=15\n";
 
 /// Apache creates znodes several times as fast in multis. These are the bounds of one multi, and the multis in flight.
@@ -138,16 +140,21 @@ pub struct MeteredGroup {
 
 impl MeteredGroup {
     /// Starts `count` servers and creates the znodes for loadgen's `arguments`.
-    pub fn start(make: &Make, directory: TempDir, count: usize, arguments: &str) -> anyhow::Result<Self> {
-        let (settings, mut make) = (rows::settings_of(arguments)?, make.clone());
+    pub fn start(
+        product: &Product,
+        directory: TempDir,
+        count: usize,
+        arguments: &str,
+    ) -> anyhow::Result<Self> {
+        let (settings, mut product) = (rows::settings_of(arguments)?, product.clone());
         let (znodes, values) = (settings.plan.keys.count, settings.plan.values);
-        if let Make::Apache { heap_mb, .. } = &mut make {
+        if let Product::Apache { heap_mb, .. } = &mut product {
             // Twice the tree at 600 bytes of overhead per znode, and room for requests in flight.
             *heap_mb =
                 Some(1500 + 2 * znodes * (600 + values.least.midpoint(values.most) as u64) / 1_000_000);
         }
-        let group = Group::start(&make, directory.path(), count, LIMITS)?;
-        let files = FileMeter::start(group.data_directories(), matches!(make, Make::Apache { .. }));
+        let group = Group::start(&product, directory.path(), count, LIMITS)?;
+        let files = FileMeter::start(group.data_directories(), matches!(product, Product::Apache { .. }));
         let side = Self { group, files, is_secure: false, directory };
         fill(&settings, &side.group)?;
         side.wait_until_idle()?;
@@ -168,13 +175,13 @@ impl MeteredGroup {
         self.wait_until_idle().map(|()| end)
     }
 
-    /// One measurement without costs, after the usual uncounted load.
+    /// One measurement of rate and latency only, after the usual warm-up.
     pub fn load(&self, arguments: &str, pair: usize, length: Duration) -> anyhow::Result<Sample> {
         let sample = rows::load(arguments, &self.group, pair, rows::WARMUP.min(length), length);
         self.wait_until_idle().and(sample)
     }
 
-    /// One measurement, which is added to `cost`. No uncounted load precedes it, because its bytes would count.
+    /// One measurement, which is added to `cost`. It has no warm-up, whose bytes would count too.
     pub fn measure(
         &self,
         arguments: &str,
@@ -222,7 +229,7 @@ impl MeteredGroup {
                 // Apache does not flush its snapshots, so the kernel would write them during the other side's measurement.
                 return Ok(rustix::fs::syncfs(fs::File::open(self.directory.path())?)?);
             }
-            let name = self.group.make.name();
+            let name = self.group.product.name();
             ensure!(began.elapsed() < IDLE_TIMEOUT, "{name} is still busy {IDLE_TIMEOUT:?} after a load");
         }
     }
@@ -240,16 +247,13 @@ fn fill(settings: &Settings, group: &Group) -> anyhow::Result<()> {
     let mut client = run::connect_any(&group.hosts, settings.timeout_ms)?;
     while znodes.peek().is_some() {
         let batch: Vec<_> = znodes.by_ref().take(parts * FILL_IN_FLIGHT).collect();
-        let (multis, mut codes) = (batch.chunks(parts).collect::<Vec<_>>(), Vec::new());
-        client.pipeline(
-            multis.len() as u64,
-            OpCode::Multi,
-            |at, out| put_creates(multis[at as usize], out),
-            |_, code, body| codes.push(RawReply { xid: Xid(0), zxid: Zxid(0), code, body }.multi_code()),
-        )?;
+        let mut codes = Vec::new();
+        client.pipeline(batch.chunks(parts), OpCode::Multi, put_creates, |_, code, body| {
+            codes.push(RawReply { xid: Xid(0), zxid: Zxid(0), code, body }.multi_code())
+        })?;
         for code in codes {
             let code = code?;
-            ensure!(code.is_ok(), "{} refuses to create the znodes: {code}", group.make.name());
+            ensure!(code.is_ok(), "{} refuses to create the znodes: {code}", group.product.name());
         }
     }
     client.close();
@@ -259,8 +263,7 @@ fn fill(settings: &Settings, group: &Group) -> anyhow::Result<()> {
 
 fn put_creates(znodes: &[(String, &[u8])], out: &mut Vec<u8>) {
     for (path, value) in znodes {
-        MultiHeader { kind: OpCode::Create.to_i32(), done: false, err: -1 }.encode(out);
-        put_create(out, |out| out.extend_from_slice(path.as_bytes()), value, Mode::Persistent);
+        put_multi_part(out, OpCode::Create, |out| put_create(out, literal(path), value, Mode::Persistent));
     }
     MultiHeader::END.encode(out);
 }

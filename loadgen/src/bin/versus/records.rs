@@ -1,4 +1,4 @@
-//! What a run leaves besides its tables: the servers' logs, and the measurements as JSON.
+//! The files that a comparison writes besides its tables: the servers' logs, and the measurements as JSON.
 //!
 //! The logs are outside the data directories, which are deleted before the outcome of a row is known.
 
@@ -21,14 +21,11 @@ struct RunRecords {
 
 static RECORDS: Mutex<Option<RunRecords>> = Mutex::new(None);
 
-fn with<T>(act: impl FnOnce(&mut RunRecords) -> T) -> Option<T> {
+fn with_records<T>(act: impl FnOnce(&mut RunRecords) -> T) -> Option<T> {
     RECORDS.lock().expect("not poisoned").as_mut().map(act)
 }
 
 /// Starts the records. Without `logs`, the logs go to a new directory in `parent`.
-///
-/// # Errors
-/// If the directory or the file cannot be created.
 pub fn open(parent: &Path, logs: Option<&Path>, json: Option<&Path>) -> anyhow::Result<()> {
     let (json, keeps_logs) = (json.map(append_to).transpose()?, logs.is_some());
     let logs = match logs {
@@ -42,21 +39,18 @@ pub fn open(parent: &Path, logs: Option<&Path>, json: Option<&Path>) -> anyhow::
 
 /// Opens or creates a file for appending.
 pub fn append_to(path: &Path) -> anyhow::Result<File> {
-    File::options()
-        .create(true)
-        .append(true)
-        .open(path)
-        .with_context(|| format!("cannot write {}", path.display()))
+    let file = File::options().create(true).append(true).open(path);
+    file.with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Names the row to which the following servers, measurements and errors belong.
 pub fn begin(row: &str) {
-    with(|records| row.clone_into(&mut records.row));
+    with_records(|records| row.clone_into(&mut records.row));
 }
 
 /// The log of a server that the current row starts.
 pub fn log_of(server: &str, port: u16) -> PathBuf {
-    with(|records| records.logs.join(format!("{}.{server}.{port}.log", records.row)))
+    with_records(|records| records.logs.join(format!("{}.{server}.{port}.log", records.row)))
         .expect("the records are open")
 }
 
@@ -69,7 +63,12 @@ pub enum Record<'a> {
     /// The sum of all measurements of a long row.
     Overall { overall: [CostSummary; 2] },
     /// A line of a row about size.
-    Medians { what: &'a str, medians: [f64; 2], unit: &'a str },
+    Medians {
+        #[serde(rename = "what")]
+        label: &'a str,
+        medians: [f64; 2],
+        unit: &'a str,
+    },
     /// The start of a latency curve.
     Warmups { warmups: [String; 2] },
     /// A step of a latency curve.
@@ -81,7 +80,7 @@ pub enum Record<'a> {
 /// Appends a record to the file of `--json`, with the row's id. Its keys are sorted.
 pub fn write(record: &Record<'_>) {
     let mut object = serde_json::to_value(record).expect("all keys are strings");
-    with(|records| {
+    with_records(|records| {
         object["row"] = records.row.as_str().into();
         object.sort_all_objects();
         if let Some(Err(error)) =
@@ -95,7 +94,7 @@ pub fn write(record: &Record<'_>) {
 /// Prints an error after which the run continues, and keeps the logs.
 pub fn report(error: &anyhow::Error) {
     write(&Record::Error { error: format!("{error:#}") });
-    with(|records| {
+    with_records(|records| {
         eprintln!("versus: {}: {error:#}", records.row);
         records.keeps_logs = true;
     });
@@ -103,7 +102,7 @@ pub fn report(error: &anyhow::Error) {
 
 /// Deletes the logs of a run without any failure, or else prints where they are.
 pub fn close(has_passed: bool) {
-    with(|records| {
+    with_records(|records| {
         if has_passed && !records.keeps_logs {
             // Leftover logs do not change the result.
             let _ = fs::remove_dir_all(&records.logs);

@@ -3,7 +3,7 @@
 use crate::{group::Group, rows::show_failures, table::Sample};
 use anyhow::{Context, ensure};
 use clap::Parser;
-use loadgen::{args::CommandLine, measure::record::Measured, output::live::Live, replay::Recording};
+use loadgen::{args::Invocation, measure::record::Measured, output::live::Live, replay::Recording};
 use std::{
     path::Path,
     process::Command,
@@ -11,13 +11,10 @@ use std::{
     time::Duration,
 };
 
-/// Has an archive for each application, relative to the root of the repository.
+/// The directory with an archive for each application, relative to the root of the repository.
 const ARCHIVES: &str = "tests/golden/applications";
 
 /// Unpacks the log of an application into `directory`, and reads it.
-///
-/// # Errors
-/// If the archive is missing or damaged.
 pub fn open(application: &str, directory: &Path) -> anyhow::Result<Recording> {
     let archive = format!("{ARCHIVES}/{application}.tar.gz");
     let status = Command::new("tar").args(["-xzf", &archive, "-C"]).arg(directory).status();
@@ -29,11 +26,8 @@ pub fn open(application: &str, directory: &Path) -> anyhow::Result<Recording> {
 }
 
 /// Replays the whole log until the replays add up to `length`. Removing the tree between them is not counted.
-///
-/// # Errors
-/// If a write fails.
 pub fn load(recording: &Recording, group: &Group, length: Duration) -> anyhow::Result<Sample> {
-    let mut settings = CommandLine::parse_from(["loadgen"]).run.replay_settings()?;
+    let mut settings = Invocation::parse_from(["loadgen"]).run.replay_settings()?;
     settings.hosts = Arc::new(group.hosts.clone());
     settings.pids = group.pids();
     let before_mb = group.resident_mb()?;
@@ -44,7 +38,7 @@ pub fn load(recording: &Recording, group: &Group, length: Duration) -> anyhow::R
         ensure!(
             report.failures.is_empty() && outcome.errors.is_empty(),
             "the replay has failed on {}: {} {}; see {}",
-            group.make.name(),
+            group.product.name(),
             show_failures(&report.failures, &report.losses.reasons),
             outcome.errors.join(" "),
             group.logs()

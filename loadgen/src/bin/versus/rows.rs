@@ -1,21 +1,22 @@
-//! The short rows, of a server alone and of three: each a load with a goal against the other side.
+//! The short rows of the comparison. A *row* is one load, measured on two *sides*: Apache or another
+//! baseline, and zkfast. Its goals are ratios between the two.
 //!
-//! The goals are floors that detect a regression. They are about 60 % of the usual ratio on 2 shared CPUs, where ratios vary by a
-//! third within an hour. The floors for the p99 are lower still.
+//! The goals only detect a regression. They are about 60 % of the usual ratio on 2 shared CPUs, where ratios
+//! vary by 33 % within an hour. The goals for the p99 are lower still.
 
 use crate::{
     etcd,
     group::Group,
     replay, secure,
-    servers::Make,
+    servers::Product,
     table::Sample,
     warmup::{ROUND, WarmupEnd, warm_both, warm_by},
 };
 use anyhow::{Context, bail};
 use clap::Parser;
 use loadgen::{
-    args::CommandLine,
-    measure::timeline::Second,
+    args::Invocation,
+    measure::{clock::nanos, timeline::Second},
     output::report::{Failure, Report},
     run::{self, Settings, Watcher},
     scenario,
@@ -34,39 +35,34 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// A load and what zkfast must reach against Apache.
+/// A load, and the ratios that zkfast must reach against the other side.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
     /// For `--rows`.
     pub id: &'static str,
-    /// On each side.
+    /// The number of servers on each side.
     pub servers: usize,
     /// Whether clients speak TLS; in [`ROWS`] only with one server.
     pub tls: bool,
-    /// What is sent.
     pub load: RowLoad,
-    /// Goal.
     pub goal: Goal,
-    /// The other side, and the place of the data.
     pub kind: RowKind,
 }
 
-/// What a row compares. Only [`Self::Disk`] rows run by default.
+/// The other side of a row, and the location of the data. Only [`Self::Disk`] rows run by default.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum RowKind {
     /// Apache or its replacement, with the data in `--directory`.
     Disk,
-    /// The same with the data in `--tmpfs`.
+    /// Like `Disk`, with the data in `--tmpfs`.
     Tmpfs,
     /// A server without a tree or a log.
     Limit,
     /// A server with a durable log, but without a tree.
     Floor,
-    /// etcd.
     Etcd,
 }
 
-/// A load of loadgen's.
 #[derive(Clone, Copy, Debug)]
 pub enum RowLoad {
     /// A closed loop: the mix, the connections, and the requests in flight on each.
@@ -95,7 +91,6 @@ impl RowLoad {
         })
     }
 
-    /// For the table.
     pub fn title(self) -> String {
         match self {
             Self::Closed(mix, connections, in_flight) => format!("{mix} {connections} x {in_flight}"),
@@ -106,7 +101,7 @@ impl RowLoad {
     }
 }
 
-/// Limits of a row; 0 where there is none.
+/// The goals of a row. A value of 0 means that there is no such goal.
 #[derive(Clone, Copy, Debug)]
 pub struct Goal {
     /// Ops/s at least this many times Apache's.
@@ -117,10 +112,13 @@ pub struct Goal {
     pub cpu: f64,
 }
 
-/// The goal beside an earlier build. Alternating runs are too noisy for a floor; use `benches/compare`.
-pub const NO_FLOOR: Goal = Goal { rate: 0.0, p99: 0.0, cpu: 0.0 };
+/// No goal at all, as beside an earlier build. Alternating runs are too noisy for that comparison; use
+/// `benches/compare`.
+pub const NO_GOAL: Goal = Goal { rate: 0.0, p99: 0.0, cpu: 0.0 };
 
-const fn row(
+/// A closed loop on a standalone server: its mix, connections and requests in flight, and the three
+/// [`Goal`]s.
+const fn closed(
     id: &'static str,
     mix: &'static str,
     connections: usize,
@@ -129,19 +127,12 @@ const fn row(
     p99: f64,
     cpu: f64,
 ) -> Row {
-    Row {
-        id,
-        servers: 1,
-        tls: false,
-        load: RowLoad::Closed(mix, connections, in_flight),
-        goal: Goal { rate, p99, cpu },
-        kind: RowKind::Disk,
-    }
+    Row { goal: Goal { rate, p99, cpu }, ..row(id, RowLoad::Closed(mix, connections, in_flight), rate) }
 }
 
-/// A row with a goal for the rate at most.
-const fn of(id: &'static str, load: RowLoad, rate: f64) -> Row {
-    Row { id, servers: 1, tls: false, load, goal: Goal { rate, p99: 0.0, cpu: 0.0 }, kind: RowKind::Disk }
+/// Any load on a standalone server, with a goal only for the rate.
+const fn row(id: &'static str, load: RowLoad, rate: f64) -> Row {
+    Row { id, servers: 1, tls: false, load, goal: Goal { rate, ..NO_GOAL }, kind: RowKind::Disk }
 }
 
 /// The same load on an ensemble.
@@ -159,19 +150,19 @@ const fn tmpfs(row: Row) -> Row {
     Row { kind: RowKind::Tmpfs, ..row }
 }
 
-/// The same load beside the limit.
+/// The same load against the server of `limit.rs`.
 const fn beside_limit(row: Row) -> Row {
     Row { kind: RowKind::Limit, ..row }
 }
 
-/// The same load beside the floor.
+/// The same load against the server of `floor.rs`.
 const fn beside_floor(row: Row) -> Row {
     Row { kind: RowKind::Floor, ..row }
 }
 
-/// So many sets a second.
+/// An open loop of so many sets a second, without a goal.
 const fn open(id: &'static str, rate: u32) -> Row {
-    of(id, RowLoad::Sets(rate, 100), 0.0)
+    row(id, RowLoad::Sets(rate, 100), 0.0)
 }
 
 /// The same load on three servers, beside etcd.
@@ -182,57 +173,57 @@ const fn beside_etcd(row: Row) -> Row {
 /// Every load row. Consecutive rows with the same [`ServerSetup`] share their servers. Among them a heavy load comes first, because
 /// it warms Apache fastest, and a load that grows the tree comes last, because its servers are not reused.
 pub const ROWS: &[Row] = &[
-    row("set-64x16", "set", 64, 16, 4.5, 1.2, 7.0),
-    row("set-64x1", "set", 64, 1, 1.4, 1.0, 2.0),
-    row("set-1x1", "set", 1, 1, 1.0, 0.7, 1.1),
-    row("set-512x1", "set", 512, 1, 1.5, 0.0, 2.0),
+    closed("set-64x16", "set", 64, 16, 4.5, 1.2, 7.0),
+    closed("set-64x1", "set", 64, 1, 1.4, 1.0, 2.0),
+    closed("set-1x1", "set", 1, 1, 1.0, 0.7, 1.1),
+    closed("set-512x1", "set", 512, 1, 1.5, 0.0, 2.0),
     open("open-1k", 1_000),
     open("open-10k", 10_000),
     open("open-50k", 50_000),
-    row("get-64x16", "get", 64, 16, 10.0, 4.0, 15.0),
-    row("get-64x1", "get", 64, 1, 1.6, 0.0, 2.3),
-    row("get-1x1", "get", 1, 1, 1.5, 0.0, 2.0),
-    row("mix-64x16", "get=70,set=30", 64, 16, 5.0, 0.0, 8.0),
-    of("multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.8),
-    of("list-16x4", RowLoad::Scenario("large-requests", "list"), 1.8),
-    of("keeper", RowLoad::Scenario("keeper-production", "mix"), 0.0),
-    of("clickhouse", RowLoad::Scenario("clickhouse-inserts", "mix"), 0.0),
-    row("create-64x16", "create", 64, 16, 3.7, 2.0, 6.0),
-    of("value-1k-64x16", RowLoad::Scenario("large-requests", "1 KB"), 2.5),
-    of("value-64k-16x2", RowLoad::Scenario("large-requests", "64 KB"), 0.0),
-    of("ycsb-a", RowLoad::Scenario("ycsb", "A"), 0.0),
-    of("ycsb-b", RowLoad::Scenario("ycsb", "B"), 0.0),
-    of("ycsb-c", RowLoad::Scenario("ycsb", "C"), 0.0),
-    of("ycsb-d", RowLoad::Scenario("ycsb", "D"), 0.0),
+    closed("get-64x16", "get", 64, 16, 10.0, 4.0, 15.0),
+    closed("get-64x1", "get", 64, 1, 1.6, 0.0, 2.3),
+    closed("get-1x1", "get", 1, 1, 1.5, 0.0, 2.0),
+    closed("mix-64x16", "get=70,set=30", 64, 16, 5.0, 0.0, 8.0),
+    row("multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.8),
+    row("list-16x4", RowLoad::Scenario("large-requests", "list"), 1.8),
+    row("keeper", RowLoad::Scenario("keeper-production", "mix"), 0.0),
+    row("clickhouse", RowLoad::Scenario("clickhouse-inserts", "mix"), 0.0),
+    closed("create-64x16", "create", 64, 16, 3.7, 2.0, 6.0),
+    row("value-1k-64x16", RowLoad::Scenario("large-requests", "1 KB"), 2.5),
+    row("value-64k-16x2", RowLoad::Scenario("large-requests", "64 KB"), 0.0),
+    row("ycsb-a", RowLoad::Scenario("ycsb", "A"), 0.0),
+    row("ycsb-b", RowLoad::Scenario("ycsb", "B"), 0.0),
+    row("ycsb-c", RowLoad::Scenario("ycsb", "C"), 0.0),
+    row("ycsb-d", RowLoad::Scenario("ycsb", "D"), 0.0),
     // An operation is a connection, a session and its end; with TLS a full handshake too.
-    row("connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0),
-    tls(row("tls-set-64x16", "set", 64, 16, 4.5, 0.0, 0.0)),
-    tls(row("tls-get-64x16", "get", 64, 16, 8.0, 0.0, 0.0)),
-    tls(row("tls-connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0)),
-    three(row("three-set-64x16", "set", 64, 16, 4.5, 0.0, 6.5)),
-    three(row("three-set-64x1", "set", 64, 1, 2.2, 1.0, 0.0)),
-    three(row("three-set-1x1", "set", 1, 1, 1.0, 0.7, 0.0)),
+    closed("connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0),
+    tls(closed("tls-set-64x16", "set", 64, 16, 4.5, 0.0, 0.0)),
+    tls(closed("tls-get-64x16", "get", 64, 16, 8.0, 0.0, 0.0)),
+    tls(closed("tls-connect-16x1", "session", 16, 1, 0.0, 0.0, 0.0)),
+    three(closed("three-set-64x16", "set", 64, 16, 4.5, 0.0, 6.5)),
+    three(closed("three-set-64x1", "set", 64, 1, 2.2, 1.0, 0.0)),
+    three(closed("three-set-1x1", "set", 1, 1, 1.0, 0.7, 0.0)),
     three(open("three-open-1k", 1_000)),
     three(open("three-open-5k", 5_000)),
     three(open("three-open-10k", 10_000)),
     three(open("three-open-50k", 50_000)),
-    three(row("three-get-64x16", "get", 64, 16, 8.0, 0.0, 0.0)),
-    three(row("three-mix-64x16", "get=70,set=30", 64, 16, 4.5, 0.0, 0.0)),
-    three(of("three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.8)),
-    three(of("three-keeper", RowLoad::Scenario("keeper-production", "mix"), 0.0)),
-    three(row("three-create-64x16", "create", 64, 16, 3.7, 0.0, 5.5)),
-    three(of("replay-kafka", RowLoad::Replay("kafka"), 0.0)),
-    three(of("replay-clickhouse", RowLoad::Replay("clickhouse"), 0.0)),
-    three(of("replay-helix", RowLoad::Replay("helix"), 0.0)),
-    tmpfs(row("tmpfs-set-64x16", "set", 64, 16, 4.0, 0.0, 0.0)),
-    tmpfs(row("tmpfs-set-1x1", "set", 1, 1, 1.0, 0.0, 0.0)),
+    three(closed("three-get-64x16", "get", 64, 16, 8.0, 0.0, 0.0)),
+    three(closed("three-mix-64x16", "get=70,set=30", 64, 16, 4.5, 0.0, 0.0)),
+    three(row("three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.8)),
+    three(row("three-keeper", RowLoad::Scenario("keeper-production", "mix"), 0.0)),
+    three(closed("three-create-64x16", "create", 64, 16, 3.7, 0.0, 5.5)),
+    three(row("replay-kafka", RowLoad::Replay("kafka"), 0.0)),
+    three(row("replay-clickhouse", RowLoad::Replay("clickhouse"), 0.0)),
+    three(row("replay-helix", RowLoad::Replay("helix"), 0.0)),
+    tmpfs(closed("tmpfs-set-64x16", "set", 64, 16, 4.0, 0.0, 0.0)),
+    tmpfs(closed("tmpfs-set-1x1", "set", 1, 1, 1.0, 0.0, 0.0)),
     // Exactly `loadgen --writes 50k/s`.
-    tmpfs(of("tmpfs-open-50k", RowLoad::Sets(50_000, 1000), 0.0)),
-    tmpfs(three(row("tmpfs-three-set-64x16", "set", 64, 16, 4.0, 0.0, 0.0))),
-    tmpfs(three(row("tmpfs-three-set-1x1", "set", 1, 1, 1.0, 0.0, 0.0))),
-    tmpfs(three(of("tmpfs-three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.5))),
-    beside_limit(row("limit-get-1000x1", "get", 1000, 1, 0.6, 0.0, 0.0)),
-    beside_limit(row("limit-mix-1000x1", "get=70,set=30", 1000, 1, 0.48, 0.0, 0.0)),
+    tmpfs(row("tmpfs-open-50k", RowLoad::Sets(50_000, 1000), 0.0)),
+    tmpfs(three(closed("tmpfs-three-set-64x16", "set", 64, 16, 4.0, 0.0, 0.0))),
+    tmpfs(three(closed("tmpfs-three-set-1x1", "set", 1, 1, 1.0, 0.0, 0.0))),
+    tmpfs(three(row("tmpfs-three-multi-64x4", RowLoad::Scenario("large-requests", "multi"), 2.5))),
+    beside_limit(closed("limit-get-1000x1", "get", 1000, 1, 0.6, 0.0, 0.0)),
+    beside_limit(closed("limit-mix-1000x1", "get=70,set=30", 1000, 1, 0.48, 0.0, 0.0)),
     beside_floor(open("floor-open-1k", 1_000)),
     beside_floor(open("floor-open-10k", 10_000)),
     beside_floor(open("floor-open-50k", 50_000)),
@@ -240,17 +231,17 @@ pub const ROWS: &[Row] = &[
     beside_floor(three(open("floor-three-open-5k", 5_000))),
     beside_floor(three(open("floor-three-open-10k", 10_000))),
     beside_floor(three(open("floor-three-open-50k", 50_000))),
-    beside_floor(three(row("floor-three-mix-1000x1", "get=70,set=30", 1000, 1, 0.0, 0.0, 0.0))),
-    beside_etcd(row("etcd-put-64x16", "set", 64, 16, 0.0, 0.0, 16.0)),
-    beside_etcd(row("etcd-get-64x16", "get", 64, 16, 0.0, 0.0, 40.0)),
+    beside_floor(three(closed("floor-three-mix-1000x1", "get=70,set=30", 1000, 1, 0.0, 0.0, 0.0))),
+    beside_etcd(closed("etcd-put-64x16", "set", 64, 16, 0.0, 0.0, 16.0)),
+    beside_etcd(closed("etcd-get-64x16", "get", 64, 16, 0.0, 0.0, 40.0)),
 ];
 
 /// Lengths of a measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Lengths {
-    /// Measurements of each server.
+    /// The number of measurements of each side.
     pub pairs: usize,
-    /// Of each measurement.
+    /// The length of each measurement.
     pub measure: Duration,
     /// The shortest warm-up of Apache for each load.
     pub warmup_min: Duration,
@@ -261,7 +252,7 @@ pub struct Lengths {
 /// The parent of the znodes that all loads of a group read and set.
 pub const KEYS: &str = "/loadgen/keys";
 
-/// Load before each measurement, unless that is shorter.
+/// The warm-up before each measurement, unless the measurement itself is shorter.
 pub const WARMUP: Duration = Duration::from_millis(500);
 
 /// The properties that rows must have in common to share their servers.
@@ -291,7 +282,7 @@ pub struct Sides {
     _directory: TempDir,
 }
 
-/// The counters of a group at the end of the warm-up: what it took to connect is not the load's.
+/// The counters of a group at the end of the warm-up, so that the cost of connecting is not measured.
 struct WarmedUp<'a> {
     group: &'a Group,
     cpu: anyhow::Result<[u64; 3]>,
@@ -311,24 +302,22 @@ impl Watcher for WarmedUp<'_> {
             *self = Self::now(self.group);
         }
     }
-
-    fn step(&mut self, _text: &str) {}
 }
 
 /// Starts both servers; `None` if the first is an earlier zkfast that does not speak TLS, and the row needs it.
 fn start(
     row: &Row,
     setup: ServerSetup,
-    makes: &[Make; 2],
+    products: &[Product; 2],
     directory: TempDir,
 ) -> anyhow::Result<Option<Sides>> {
-    let start = |make, name| match row.tls {
-        true => secure::start(make, &directory.path().join(name)),
-        false => Group::start(make, &directory.path().join(name), row.servers, ""),
+    let start = |product, name| match row.tls {
+        true => secure::start(product, &directory.path().join(name)),
+        false => Group::start(product, &directory.path().join(name), row.servers, ""),
     };
-    let (first, second) = (start(&makes[0], "a"), start(&makes[1], "b")?);
+    let (first, second) = (start(&products[0], "a"), start(&products[1], "b")?);
     let first = match first {
-        Err(error) if row.tls && matches!(makes[0], Make::Zkfast { .. }) => {
+        Err(error) if row.tls && matches!(products[0], Product::Zkfast { .. }) => {
             eprintln!("versus: {} is left out, for the earlier build speaks no TLS: {error:#}", row.id);
             return Ok(None);
         }
@@ -339,19 +328,16 @@ fn start(
 
 /// Loads both sides alternately and returns the samples of each; `None` if the row is left out. `kept` has the servers of the row
 /// before, if they may serve this one.
-///
-/// # Errors
-/// If a server cannot be started or a load cannot be done.
 pub fn measure(
     row: &Row,
-    makes: &[Make; 2],
+    products: &[Product; 2],
     directory: TempDir,
     lengths: Lengths,
     kept: &mut Option<Sides>,
 ) -> anyhow::Result<Option<Compared<Sample>>> {
     if let RowLoad::Replay(application) = row.load {
         *kept = None;
-        return measure_replay(application, row.servers, makes, directory.path(), lengths).map(Some);
+        return measure_replay(application, row.servers, products, directory.path(), lengths).map(Some);
     }
     let arguments = row.load.arguments()?;
     let plan = settings_of(&arguments)?.plan;
@@ -364,7 +350,7 @@ pub fn measure(
     };
     let mut sides = match kept.take().filter(|sides| sides.setup == setup) {
         Some(sides) => sides,
-        None => match start(row, setup, makes, directory)? {
+        None => match start(row, setup, products, directory)? {
             Some(sides) => sides,
             None => return Ok(None),
         },
@@ -382,17 +368,18 @@ pub fn measure(
     Ok(Some(Compared { samples, warmups }))
 }
 
-/// The idle side keeps running. Suspended for longer than `syncLimit`, it would lose its leader.
+/// Measures a `replay-*` row. The idle side keeps running, because an ensemble that is suspended for longer
+/// than `syncLimit` loses its leader.
 fn measure_replay(
     application: &str,
     servers: usize,
-    makes: &[Make; 2],
+    products: &[Product; 2],
     directory: &Path,
     lengths: Lengths,
 ) -> anyhow::Result<Compared<Sample>> {
     let recording = replay::open(application, directory)?;
-    let start = |make, name| Group::start(make, &directory.join(name), servers, "");
-    let groups = [start(&makes[0], "a")?, start(&makes[1], "b")?];
+    let start = |product, name| Group::start(product, &directory.join(name), servers, "");
+    let groups = [start(&products[0], "a")?, start(&products[1], "b")?];
     let warm = |group| warm_by(group, lengths, || replay::load(&recording, group, ROUND));
     let warmups = [warm(&groups[0])?, warm(&groups[1])?];
     let mut samples = [Vec::new(), Vec::new()];
@@ -411,11 +398,8 @@ pub fn grows_tree(pace: &Pace) -> bool {
 
 /// Parses loadgen's `arguments`.
 pub fn settings_of(arguments: &str) -> anyhow::Result<Settings> {
-    CommandLine::try_parse_from(
-        ["loadgen", "--keep", "--drain", "20s"].into_iter().chain(arguments.split(' ')),
-    )?
-    .run
-    .settings()
+    let words = ["loadgen", "--keep", "--drain", "20s"].into_iter().chain(arguments.split(' '));
+    Invocation::try_parse_from(words)?.run.settings()
 }
 
 /// Creates the znodes of a load. The keys are shared by the loads of a group, and written again only if the size of values changes.
@@ -445,9 +429,6 @@ pub fn remove_leftovers(settings: &Settings) -> anyhow::Result<()> {
 }
 
 /// One measurement with loadgen's `arguments`. In an open loop latencies count from when a request was due.
-///
-/// # Errors
-/// If the load cannot be done, or an operation fails.
 pub fn load(
     arguments: &str,
     group: &Group,
@@ -466,7 +447,7 @@ pub fn run_load(
     warmup: Duration,
     measure: Duration,
 ) -> anyhow::Result<Sample> {
-    if let Make::Etcd { programs } = &group.make {
+    if let Product::Etcd { programs } = &group.product {
         return etcd::load(programs, &settings, group, warmup, measure);
     }
     let settings = prepare(settings, group, pair, warmup, measure)?;
@@ -490,8 +471,7 @@ pub fn prepare(
     plan.keys = KeySpace { root: KEYS.to_owned(), ..plan.keys };
     plan.seed = pair as u64;
     (settings.hosts, settings.pids) = (Arc::new(group.hosts.clone()), group.pids());
-    (settings.phases.warmup, settings.phases.duration) =
-        (loadgen::measure::clock::nanos(warmup), loadgen::measure::clock::nanos(measure));
+    (settings.phases.warmup, settings.phases.duration) = (nanos(warmup), nanos(measure));
     lay_out(&settings, group)?;
     Ok(settings)
 }
@@ -500,17 +480,13 @@ pub fn prepare(
 pub fn run_prepared(settings: &Settings, group: &Group) -> anyhow::Result<Sample> {
     let is_open = matches!(settings.plan.pace, Pace::Open { .. });
     let (mut warmed_up, before_mb) = (WarmedUp::now(group), group.resident_mb()?);
-    let outcome = run::run_laid_out(settings, Arc::new(AtomicBool::new(false)), &mut warmed_up)?;
+    let outcome = run::run_laid_out(settings, Arc::default(), &mut warmed_up)?;
     let report = Report::new(settings, &outcome);
-    // A server that cannot keep up with an open loop has not failed: its rate says so.
+    // Timeouts in an open loop are not an error here: the lower rate shows that the server cannot keep up.
     if report.failures.iter().any(|failure| !(is_open && failure.name.ends_with("in time"))) {
         let failures = show_failures(&report.failures, &report.losses.reasons);
-        bail!(
-            "{} failed {} operations: {failures}; see {}",
-            group.make.name(),
-            report.total.failed,
-            group.logs()
-        );
+        let (name, count) = (group.product.name(), report.total.failed);
+        bail!("{name} failed {count} operations: {failures}; see {}", group.logs());
     }
     let latency = if is_open { &report.total.response_ns } else { &report.total.service_ns };
     let cpu_us = report.server_cpu_ns_per_operation.unwrap_or(0.0) / 1e3;

@@ -1,8 +1,9 @@
-//! A server that is loaded over TLS. Both makes get the same: TLS 1.3, AES-128-GCM, keys on P-256, and a certificate of each client.
+//! Starts servers for the rows with TLS. Both products get TLS 1.3, AES-128-GCM, keys on P-256, and client
+//! certificates.
 
 use crate::{
     group::Group,
-    servers::{Make, Server, free_ports},
+    servers::{Product, Server, free_ports},
 };
 use anyhow::{Context, ensure};
 use loadgen::connection::{access::AccessArgs, client::Client, hosts::Hosts};
@@ -18,21 +19,15 @@ use std::{
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes certificates in `directory`, and starts a server with them.
-///
-/// # Errors
-/// If there is no `openssl`, or the server opens no session over TLS.
-pub fn start(make: &Make, directory: &Path) -> anyhow::Result<Group> {
+pub fn start(product: &Product, directory: &Path) -> anyhow::Result<Group> {
     let ports = free_ports(2)?;
     let (lines, hosts) = configure(directory, &ports[1..])?;
-    let server = Server::start(make, &std::path::absolute(directory)?, ports[0], lines.concat())?;
+    let server = Server::start(product, &std::path::absolute(directory)?, ports[0], lines.concat())?;
     wait(&hosts)?;
     Ok(Group::of(server, hosts))
 }
 
 /// Restarts a group with secure client ports. Its later loads send one TLS record for each message.
-///
-/// # Errors
-/// As [`start`].
 pub fn restart(group: &mut Group, directory: &Path) -> anyhow::Result<()> {
     let (lines, mut hosts) = configure(directory, &free_ports(group.hosts.list.len())?)?;
     hosts.list.iter_mut().for_each(|host| host.access.use_record_per_message());
@@ -45,8 +40,8 @@ pub fn restart(group: &mut Group, directory: &Path) -> anyhow::Result<()> {
 fn configure(directory: &Path, ports: &[u16]) -> anyhow::Result<(Vec<String>, Hosts)> {
     fs::create_dir_all(directory)?;
     let directory = &std::path::absolute(directory)?;
-    certify(directory, "ca", "")?;
-    certify(
+    create_certificate(directory, "ca", "")?;
+    create_certificate(
         directory,
         "own",
         "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:false -addext subjectAltName=IP:127.0.0.1",
@@ -81,11 +76,11 @@ fn wait(hosts: &Hosts) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes `NAME.key` and `NAME.crt`.
-fn certify(directory: &Path, name: &str, more: &str) -> anyhow::Result<()> {
+/// Creates `NAME.key` and `NAME.crt` with openssl.
+fn create_certificate(directory: &Path, name: &str, extra_arguments: &str) -> anyhow::Result<()> {
     let words = format!(
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 -subj /CN={name} -keyout {name}.key \
-         -out {name}.crt {more}"
+         -out {name}.crt {extra_arguments}"
     );
     let output = Command::new("openssl").args(words.split_whitespace()).current_dir(directory).output();
     let output = output.context("cannot make certificates; run: apt-get install openssl")?;

@@ -3,6 +3,7 @@
 use crate::{etcd, records};
 use anyhow::{Context, bail};
 use loadgen::connection::{client::Client, hosts::Hosts};
+use rustix::process::{Pid, Signal, kill_process};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -13,23 +14,24 @@ use std::{
 
 /// How long a server may take to serve, with a million nodes to load.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long one try at a handshake may take: a server that loads its data accepts connections and forgets some of them.
+/// The timeout of one handshake. A server that is loading its data accepts connections and never answers some
+/// of them.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long it may take to stop.
+/// How long a server may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Memory of the Java heap of a server alone, as in the published tables.
+/// The Java heap of a standalone server, as in the published tables.
 const JAVA_HEAP: &str = "2g";
-/// The same of each of three servers on one machine.
+/// The Java heap of each of three servers on one machine.
 const JAVA_HEAP_OF_MEMBER: &str = "800m";
 
 /// Where `tests/run --install` puts the jars of `tests/tools/pom.xml`, relative to the repository.
 pub const DOWNLOADED_JARS: &str = "target/tools/apache/lib";
-/// Where it puts Java on a machine that has none.
+/// Where `tests/run --install` puts Java on a machine that has none.
 const DOWNLOADED_JAVA: &str = "target/tools/bin/java";
 
-/// Which server.
+/// A kind of server, with the files that it needs.
 #[derive(Clone, Debug)]
-pub enum Make {
+pub enum Product {
     /// Apache ZooKeeper.
     Apache {
         /// The directory of its jars, unless it is Debian's package `zookeeper`.
@@ -37,28 +39,17 @@ pub enum Make {
         /// The Java heap of each server, in place of the default.
         heap_mb: Option<u64>,
     },
-    /// A zkfast binary and how many cores it gets.
-    Zkfast {
-        /// Path of the binary.
-        binary: PathBuf,
-        /// `--cores`.
-        cores: usize,
-    },
-    /// This program as a server without a tree or a log.
-    Limit {
-        /// zkfast's `--cores`.
-        cores: usize,
-    },
+    /// A zkfast binary, and its `--cores`.
+    Zkfast { binary: PathBuf, cores: usize },
+    /// This program as a server without a tree or a log, with as many threads as zkfast has with `cores`.
+    Limit { cores: usize },
     /// This program as a server with a durable log, but without a tree.
     Floor,
-    /// etcd.
-    Etcd {
-        /// The directory of the server and its load generator.
-        programs: PathBuf,
-    },
+    /// etcd. `programs` is the directory of the server and its load generator.
+    Etcd { programs: PathBuf },
 }
 
-impl Make {
+impl Product {
     /// The name in the tables.
     pub fn name(&self) -> &'static str {
         match self {
@@ -70,10 +61,7 @@ impl Make {
         }
     }
 
-    /// Whether it can be started here.
-    ///
-    /// # Errors
-    /// That say what to install or build.
+    /// Checks that the server's programs exist. The error explains how to install or build them.
     pub fn check(&self) -> anyhow::Result<()> {
         match self {
             Self::Apache { jars: Some(jars), .. } if !has_zookeeper_jar(jars) => {
@@ -92,8 +80,8 @@ impl Make {
         }
     }
 
-    fn command(&self, place: &Place) -> anyhow::Result<Command> {
-        let member = &place.member;
+    fn command(&self, config: &ServerConfig) -> anyhow::Result<Command> {
+        let member = &config.member;
         match self {
             Self::Apache { jars, heap_mb } => {
                 let class_path = match jars {
@@ -109,7 +97,7 @@ impl Make {
                     .arg("-cp")
                     .arg(class_path)
                     .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
-                    .arg(place.configure()?);
+                    .arg(config.write_files()?);
                 Ok(command)
             }
             Self::Zkfast { binary, cores } => {
@@ -118,23 +106,23 @@ impl Make {
                 if member.is_some() {
                     command.arg("--overprovisioned");
                 }
-                command.arg(place.configure()?);
+                command.arg(config.write_files()?);
                 Ok(command)
             }
             Self::Limit { cores } => {
                 let mut command = Command::new(std::env::current_exe()?);
-                command.args(["--serve-limit", &place.port.to_string(), "--cores", &cores.to_string()]);
+                command.args(["--serve-limit", &config.port.to_string(), "--cores", &cores.to_string()]);
                 Ok(command)
             }
             Self::Floor => {
                 let mut command = Command::new(std::env::current_exe()?);
-                command.args(["--serve-floor", &place.port.to_string()]);
+                command.args(["--serve-floor", &config.port.to_string()]);
                 if let Some(EnsembleMember { id, peer_ports }) = member {
                     command.args([id.to_string(), peer_ports[0][0].to_string()]);
                 }
                 Ok(command)
             }
-            Self::Etcd { programs } => etcd::command(programs, place),
+            Self::Etcd { programs } => etcd::command(programs, config),
         }
     }
 }
@@ -145,16 +133,15 @@ fn has_zookeeper_jar(directory: &Path) -> bool {
         .any(|name| name.to_str().is_some_and(|name| name.starts_with("zookeeper") && name.ends_with(".jar")))
 }
 
-/// Where a server runs.
+/// The directory, ports and settings of one server.
 #[derive(Clone, Debug)]
-pub struct Place {
-    /// Of its configuration and data.
+pub struct ServerConfig {
     pub directory: PathBuf,
-    /// For clients.
+    /// The client port.
     pub port: u16,
-    /// What it is in an ensemble, if it is in one.
+    /// `None` for a standalone server.
     pub member: Option<EnsembleMember>,
-    /// Further lines of its `zoo.cfg`, which win over those before.
+    /// Further lines of `zoo.cfg`. They override the defaults.
     pub lines: String,
 }
 
@@ -170,63 +157,54 @@ pub struct EnsembleMember {
 /// A running server. Dropping it kills it.
 #[derive(Debug)]
 pub struct Server {
-    /// Which one.
-    pub make: Make,
-    /// How to reach it.
+    pub product: Product,
     pub hosts: Hosts,
     /// From the start of the process to the first answered handshake.
     pub start_time: Duration,
-    /// Its output.
+    /// The file with the server's standard output and standard error.
     pub log: PathBuf,
-    place: Place,
+    config: ServerConfig,
     began: Instant,
     child: Child,
 }
 
 impl Server {
     /// Starts a server on `directory` and waits until it opens sessions. `lines` are added to its `zoo.cfg`.
-    ///
-    /// # Errors
-    /// If it does not within two minutes; the end of its log is in the error.
-    pub fn start(make: &Make, directory: &Path, port: u16, lines: String) -> anyhow::Result<Self> {
-        let mut server =
-            Self::spawn(make, Place { directory: directory.to_owned(), port, member: None, lines })?;
+    pub fn start(product: &Product, directory: &Path, port: u16, lines: String) -> anyhow::Result<Self> {
+        let mut server = Self::spawn(
+            product,
+            ServerConfig { directory: directory.to_owned(), port, member: None, lines },
+        )?;
         server.wait()?;
         Ok(server)
     }
 
     /// Starts a server and does not wait for it.
-    ///
-    /// # Errors
-    /// If there is no such program, or its directory cannot be written to.
-    pub fn spawn(make: &Make, place: Place) -> anyhow::Result<Self> {
-        fs::create_dir_all(&place.directory)?;
-        let log = records::log_of(make.name(), place.port);
+    pub fn spawn(product: &Product, config: ServerConfig) -> anyhow::Result<Self> {
+        fs::create_dir_all(&config.directory)?;
+        let log = records::log_of(product.name(), config.port);
         let began = Instant::now();
-        let child = make
-            .command(&place)?
-            .current_dir(&place.directory)
+        let child = product
+            .command(&config)?
+            .current_dir(&config.directory)
             .stdin(Stdio::null())
             .stdout(records::append_to(&log)?)
             .stderr(records::append_to(&log)?)
             .spawn()
-            .with_context(|| format!("cannot start {}", make.name()))?;
-        let hosts = Hosts::parse(&format!("127.0.0.1:{}", place.port))?;
-        Ok(Self { make: make.clone(), hosts, start_time: Duration::ZERO, log, place, began, child })
+            .with_context(|| format!("cannot start {}", product.name()))?;
+        let hosts = Hosts::parse(&format!("127.0.0.1:{}", config.port))?;
+        Ok(Self { product: product.clone(), hosts, start_time: Duration::ZERO, log, config, began, child })
     }
 
-    /// Waits until it opens sessions. `lines` are added to its `zoo.cfg`.
-    ///
-    /// # Errors
-    /// If it does not within two minutes; the end of its log is in the error.
+    /// Waits until the server opens sessions. After two minutes, it fails with the end of the server's log.
     pub fn wait(&mut self) -> anyhow::Result<()> {
         let waiting = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait()? {
-                bail!("{} ended with {status}: {}", self.make.name(), tail(&self.log));
+                bail!("{} ended with {status}: {}", self.product.name(), tail(&self.log));
             }
-            if matches!(self.make, Make::Etcd { .. }) {
-                if etcd::is_healthy(self.place.port).unwrap_or(false) {
+            if matches!(self.product, Product::Etcd { .. }) {
+                if etcd::is_healthy(self.config.port).unwrap_or(false) {
                     return Ok(());
                 }
             } else if let Ok(client) = Client::connect_within(&self.hosts.list[0], 30_000, ANSWER_TIMEOUT) {
@@ -235,7 +213,7 @@ impl Server {
                 return Ok(());
             }
             if waiting.elapsed() > START_TIMEOUT {
-                bail!("{} does not serve after {START_TIMEOUT:?}: {}", self.make.name(), tail(&self.log));
+                bail!("{} does not serve after {START_TIMEOUT:?}: {}", self.product.name(), tail(&self.log));
             }
             thread::sleep(Duration::from_millis(2));
         }
@@ -243,66 +221,58 @@ impl Server {
 
     /// Kills the process and starts another on the same data, without waiting for it. `lines` are added to its
     /// `zoo.cfg`.
-    ///
-    /// # Errors
-    /// If it cannot be started.
     pub fn spawn_again(mut self, lines: &str) -> anyhow::Result<Self> {
-        self.place.lines += lines;
+        self.config.lines += lines;
         self.kill();
-        Self::spawn(&self.make.clone(), self.place.clone())
+        Self::spawn(&self.product, self.config.clone())
     }
 
     /// `kill -9`.
     pub fn kill(&mut self) {
-        // Already gone is fine.
+        // The process may already have ended.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// Stops the process in an orderly way and starts it again on the same data.
-    ///
-    /// # Errors
-    /// If it does not stop or start.
     pub fn restart(mut self) -> anyhow::Result<Self> {
         self.terminate()?;
-        let mut again = Self::spawn(&self.make.clone(), self.place.clone())?;
+        let mut again = Self::spawn(&self.product, self.config.clone())?;
         again.wait()?;
         Ok(again)
     }
 
     /// The directory of its snapshots and transaction logs.
     pub fn data_directory(&self) -> PathBuf {
-        self.place.directory.join("data/version-2")
+        self.config.directory.join("data/version-2")
     }
 
-    /// Halts the process, so that it takes no CPU time while the other is measured.
+    /// Suspends the process, so that it takes no CPU time while the other side is measured.
     pub fn pause(&self) {
-        self.signal(rustix::process::Signal::STOP);
+        self.signal(Signal::STOP);
     }
 
-    /// Lets it run again.
     pub fn resume(&self) {
-        self.signal(rustix::process::Signal::CONT);
+        self.signal(Signal::CONT);
     }
 
-    fn signal(&self, signal: rustix::process::Signal) {
-        let pid = i32::try_from(self.child.id()).ok().and_then(rustix::process::Pid::from_raw);
+    fn signal(&self, signal: Signal) {
+        let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         // A process that has ended shows at the next use of the server.
-        let _ = rustix::process::kill_process(pid.expect("a child has a pid"), signal);
+        let _ = kill_process(pid.expect("a child has a pid"), signal);
     }
 
     fn terminate(&mut self) -> anyhow::Result<()> {
         self.resume();
-        self.signal(rustix::process::Signal::TERM);
+        self.signal(Signal::TERM);
         let began = Instant::now();
         while self.child.try_wait()?.is_none() {
             if began.elapsed() > STOP_TIMEOUT {
-                bail!("{} does not stop", self.make.name());
+                bail!("{} does not stop", self.product.name());
             }
             thread::sleep(Duration::from_millis(5));
         }
@@ -312,15 +282,15 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // The directory goes with the temporary one that holds it.
+        // The data is deleted with the temporary directory that contains it.
         self.kill();
     }
 }
 
-impl Place {
+impl ServerConfig {
     /// Writes `zoo.cfg` and `myid`, and returns the path of the former.
-    fn configure(&self) -> anyhow::Result<PathBuf> {
-        let Place { directory, port, member, lines } = self;
+    fn write_files(&self) -> anyhow::Result<PathBuf> {
+        let ServerConfig { directory, port, member, lines } = self;
         let data = directory.join("data");
         fs::create_dir_all(&data)?;
         let mut text = format!(
@@ -335,9 +305,9 @@ impl Place {
                 text += &format!("server.{id}=127.0.0.1:{quorum}:{election}\n");
             }
         }
-        let config = directory.join("zoo.cfg");
-        fs::write(&config, text + lines)?;
-        Ok(config)
+        let path = directory.join("zoo.cfg");
+        fs::write(&path, text + lines)?;
+        Ok(path)
     }
 }
 
@@ -347,12 +317,12 @@ fn tail(log: &Path) -> String {
     lines.into_iter().rev().collect::<Vec<_>>().join(" | ")
 }
 
-/// A port that nobody listens on now.
+/// A port that is free now.
 pub fn free_port() -> anyhow::Result<u16> {
     Ok(free_ports(1)?[0])
 }
 
-/// So many of them, each another one: held until all are found.
+/// Distinct free ports. Each stays bound until all are found.
 pub fn free_ports(count: usize) -> anyhow::Result<Vec<u16>> {
     let bind = |_| std::net::TcpListener::bind("127.0.0.1:0");
     let held = (0..count).map(bind).collect::<std::io::Result<Vec<_>>>()?;

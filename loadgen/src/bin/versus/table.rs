@@ -1,10 +1,13 @@
-//! Medians, ratios and the Markdown tables.
+//! The Markdown tables of a comparison, with the medians of each side and their ratios.
 
 use crate::{
     records,
     rows::{Compared, Goal, Row, RowKind, RowLoad},
 };
-use loadgen::units::{show_count, three_digits};
+use loadgen::{
+    output::compare::median,
+    units::{show_count, three_digits},
+};
 use std::fmt::Write;
 
 /// One measurement of one server.
@@ -18,7 +21,7 @@ pub struct Sample {
     pub cpu_ns: u64,
     /// Successful writes; a multi is one.
     pub writes: u64,
-    /// Of `cpu_us`: zkfast's pipeline, its client cores, and all other threads.
+    /// `cpu_us` by thread: zkfast's pipeline, its client cores, and all other threads.
     pub threads_us: [f64; 3],
     /// Context switches of the servers' threads, per operation.
     pub switches: f64,
@@ -26,11 +29,8 @@ pub struct Sample {
     pub flushes: f64,
     /// Median latency, milliseconds.
     pub p50_ms: f64,
-    /// 99th percentile.
     pub p99_ms: f64,
-    /// 99.9th percentile.
     pub p999_ms: f64,
-    /// Largest.
     pub max_ms: f64,
     /// Generator CPU per operation, microseconds.
     pub client_cpu_us: f64,
@@ -41,33 +41,21 @@ pub struct Sample {
 /// Median, smallest and largest of some numbers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
-    /// Middle one, or the mean of the two in the middle.
     pub median: f64,
-    /// Smallest.
     pub least: f64,
-    /// Largest.
     pub most: f64,
 }
 
 impl Spread {
-    /// Of at least one number.
-    ///
-    /// # Panics
-    /// If there is none.
+    /// Panics if there are no values.
     pub fn of(values: impl IntoIterator<Item = f64>) -> Self {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
         let (least, most) = (values[0], values[values.len() - 1]);
-        let middle = values.len() / 2;
-        let median = if values.len() % 2 == 1 {
-            values[middle]
-        } else {
-            f64::midpoint(values[middle - 1], values[middle])
-        };
-        Self { median, least, most }
+        Self { median: median(values).expect("there are values"), least, most }
     }
 
-    /// `3.2 (2.9-3.4)`.
+    /// Formats the spread as in `3.2 (2.9-3.4)`.
     pub fn show(&self) -> String {
         format!("{} ({}-{})", three_digits(self.median), three_digits(self.least), three_digits(self.most))
     }
@@ -96,12 +84,12 @@ pub fn record(names: [&str; 2], Compared { samples, warmups }: &Compared<Sample>
     records::write(&records::Record::Samples { names, samples, warmups: warmups.map(|end| end.to_string()) });
 }
 
-/// The lines of one row: each server's medians, then the ratios and the goal.
+/// The lines of one row, with each side's medians and then the ratios; and whether the row meets its goals.
 pub fn show_row(title: &str, row: &Row, names: [&str; 2], compared: &Compared<Sample>) -> (String, bool) {
     let Compared { samples, warmups } = compared;
     let mut out = String::new();
     for (name, samples) in names.iter().zip(samples) {
-        let median = |of: fn(&Sample) -> f64| Spread::of(samples.iter().map(of)).median;
+        let median = |field: fn(&Sample) -> f64| Spread::of(samples.iter().map(field)).median;
         let _ = writeln!(
             out,
             "| {title} | {name} | {} | {} | {} | {} | {} | {} | {} | {} | {} |",
@@ -136,40 +124,37 @@ pub fn show_row(title: &str, row: &Row, names: [&str; 2], compared: &Compared<Sa
         names[0], warmups[0], names[1], warmups[1]
     );
     let pairs: Vec<(Sample, Sample)> = samples[0].iter().copied().zip(samples[1].iter().copied()).collect();
-    let ratio = |of: fn(&Sample) -> f64| Spread::of(pairs.iter().map(|(a, b)| of(a) / of(b).max(1e-9)));
+    let ratio =
+        |field: fn(&Sample) -> f64| Spread::of(pairs.iter().map(|(a, b)| field(a) / field(b).max(1e-9)));
     let rate = Spread::of(pairs.iter().map(|(a, b)| b.rate / a.rate.max(1e-9)));
     let (cpu, p99) = (ratio(|s| s.cpu_us), ratio(|s| s.p99_ms));
     let Goal { rate: rate_goal, p99: p99_goal, cpu: cpu_goal } = row.goal;
-    let mut reached = true;
-    let mut verdict = Vec::new();
+    let mut meets_goals = true;
+    let mut results = Vec::new();
     let mut ratios = [("ops/s x", rate, rate_goal), ("p99 /", p99, p99_goal), ("CPU /", cpu, cpu_goal)];
     match row.kind {
-        RowKind::Limit => verdict.push(format!("{:.0} % of the limit", 100.0 * rate.median)),
-        RowKind::Floor => verdict.push(format!("{:.2} times the floor's CPU time", 1.0 / cpu.median)),
+        RowKind::Limit => results.push(format!("{:.0} % of the limit", 100.0 * rate.median)),
+        RowKind::Floor => results.push(format!("{:.2} times the floor's CPU time", 1.0 / cpu.median)),
         // etcd's client takes more of the shared CPUs than loadgen, so the servers' CPU time is the fairer figure.
         RowKind::Etcd => ratios.rotate_right(1),
         RowKind::Disk | RowKind::Tmpfs => {}
     }
-    for (what, spread, goal) in ratios {
+    for (label, spread, goal) in ratios {
         if goal > 0.0 {
             let holds = spread.median >= goal;
-            reached &= holds;
-            verdict.push(format!(
-                "{what} {} >= {goal}: {}",
-                spread.show(),
-                if holds { "pass" } else { "**FAIL**" }
-            ));
+            meets_goals &= holds;
+            results.push(format!("{label} {} >= {goal}: {}", spread.show(), verdict(holds)));
         } else {
-            verdict.push(format!("{what} {}", spread.show()));
+            results.push(format!("{label} {}", spread.show()));
         }
     }
     if let RowLoad::Sets(due, _) = row.load {
         let holds = Spread::of(samples[1].iter().map(|s| s.rate)).median >= 0.95 * f64::from(due);
-        reached &= holds;
-        verdict.push(format!("{} keeps up: {}", names[1], if holds { "pass" } else { "**FAIL**" }));
+        meets_goals &= holds;
+        results.push(format!("{} keeps up: {}", names[1], verdict(holds)));
     }
-    let _ = writeln!(out, "| {title} | ratio | {} |||||||||", verdict.join(", "));
-    (out, reached)
+    let _ = writeln!(out, "| {title} | ratio | {} |||||||||", results.join(", "));
+    (out, meets_goals)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use crate::{
     group::Group,
     rows::{Lengths, grows_tree, run_load, settings_of},
-    servers::Make,
+    servers::Product,
     table::{Sample, Spread},
 };
 use loadgen::{
@@ -19,7 +19,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Each round opens and closes its own sessions, as a measurement does, so that the JIT compiler sees that code too.
+/// The length of one round of the warm-up. Each round opens and closes its own sessions, as a measurement
+/// does, so that the JIT compiler sees that code too.
 pub const ROUND: Duration = Duration::from_secs(1);
 /// The uncounted load at the start of a round.
 const RAMP: Duration = Duration::from_millis(100);
@@ -58,9 +59,6 @@ impl fmt::Display for WarmupEnd {
 }
 
 /// Warms both sides for the load with loadgen's `arguments`, and leaves them suspended.
-///
-/// # Errors
-/// If the load cannot be run, or an operation fails.
 pub fn warm_both(
     groups: &mut [Group; 2],
     arguments: &str,
@@ -85,8 +83,9 @@ pub fn warm_by(
     mut lengths: Lengths,
     round: impl Fn() -> anyhow::Result<Sample>,
 ) -> anyhow::Result<WarmupEnd> {
-    if !matches!(group.make, Make::Apache { .. }) {
-        // The minimum is for the plateaus of a JIT compiler.
+    if !matches!(group.product, Product::Apache { .. }) {
+        // Only Java needs a minimum: its rate can be flat for a while before the JIT compiler raises it
+        // again.
         lengths.warmup_min = Duration::ZERO;
     }
     let (began, mut rounds) = (Instant::now(), Vec::new());
@@ -103,8 +102,9 @@ pub fn warm_by(
     }
 }
 
-/// The load itself, with two exceptions. An open loop is closed, because a fixed rate is flat on a cold server too. Creates get
-/// deletes, because otherwise the size of the measured tree would depend on the length of the warm-up.
+/// The settings of a warm-up: those of the load, with two exceptions. An open loop is closed, because a fixed
+/// rate is flat on a cold server too. Creates get deletes, because otherwise the size of the measured tree
+/// would depend on the length of the warm-up.
 fn warmup_load(arguments: &str) -> anyhow::Result<Settings> {
     let mut settings = settings_of(arguments)?;
     let pace = &mut Arc::make_mut(&mut settings.plan).pace;

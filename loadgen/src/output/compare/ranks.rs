@@ -1,9 +1,10 @@
 //! Mann and Whitney's U: whether two sets of samples differ by more than chance.
 
-/// Pairs of sizes up to which the distribution of U is counted instead of approximated.
+/// Up to this many samples on each side, the distribution of U is computed exactly instead of approximated.
 const EXACT_LIMIT: usize = 20;
 
-/// Two-sided probability of a difference like this between equal distributions; `None` below three samples a side.
+/// The two-sided p-value: the probability of such a difference between samples of one distribution. `None`
+/// with fewer than three samples on a side.
 pub(crate) fn mann_whitney(one: &[f64], two: &[f64]) -> Option<f64> {
     let (n, m) = (one.len(), two.len());
     if n < 3 || m < 3 {
@@ -12,20 +13,18 @@ pub(crate) fn mann_whitney(one: &[f64], two: &[f64]) -> Option<f64> {
     let mut all: Vec<(f64, bool)> =
         one.iter().map(|v| (*v, true)).chain(two.iter().map(|v| (*v, false))).collect();
     all.sort_by(|a, b| a.0.total_cmp(&b.0));
-    let (mut rank_sum, mut tie_sum, mut ties) = (0.0, 0.0, false);
-    let mut at = 0;
-    while at < all.len() {
-        let end = at + all[at..].iter().take_while(|(value, _)| *value == all[at].0).count();
-        let rank = (at + 1 + end) as f64 / 2.0;
-        rank_sum += rank * all[at..end].iter().filter(|(_, first)| *first).count() as f64;
-        let size = (end - at) as f64;
+    let (mut rank_sum, mut tie_sum, mut ranked) = (0.0, 0.0, 0);
+    // Equal values share the mean of their ranks.
+    for tied in all.chunk_by(|a, b| a.0 == b.0) {
+        let size = tied.len() as f64;
+        let rank = ranked as f64 + (size + 1.0) / 2.0;
+        rank_sum += rank * tied.iter().filter(|(_, is_first_set)| *is_first_set).count() as f64;
         tie_sum += size * size * size - size;
-        ties |= end - at > 1;
-        at = end;
+        ranked += tied.len();
     }
     let u = rank_sum - (n * (n + 1)) as f64 / 2.0;
     let u = u.min((n * m) as f64 - u);
-    if !ties && n <= EXACT_LIMIT && m <= EXACT_LIMIT {
+    if tie_sum == 0.0 && n <= EXACT_LIMIT && m <= EXACT_LIMIT {
         return Some((2.0 * exact_tail(n, m, u as usize)).min(1.0));
     }
     let (n, m) = (n as f64, m as f64);

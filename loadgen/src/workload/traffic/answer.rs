@@ -1,6 +1,7 @@
-//! What an answer means: latencies and failures, facts for the witness, the next step of a cycle.
+//! Handles the replies of the generated load: records their latencies and failures, passes them to the
+//! [`Witness`](crate::workload::verify::Witness) of `--verify`, and starts the next request.
 
-use super::{Traffic, WATCHED_FROM};
+use super::{Traffic, WATCHED_FROM, issue::DELETES};
 use crate::{
     connection::{
         engine::Loss,
@@ -12,8 +13,8 @@ use crate::{
 };
 use zkfast_wire::{ErrorCode, Stat, jute::Decoder, multi::MultiResult};
 
-/// The name of a success whose body is not that of such an answer.
-const NOT_WHOLE: &str = "a reply does not decode";
+/// The failure name for a successful reply whose body does not decode.
+const MALFORMED: &str = "a reply does not decode";
 
 impl Traffic {
     /// Measures an answer, checks it and follows up.
@@ -22,35 +23,35 @@ impl Traffic {
             Operation::Multi => reply.multi_code().unwrap_or(ErrorCode::MARSHALLING_ERROR),
             _ => reply.code,
         };
-        let is_whole = !code.is_ok() || self.is_whole(request, reply);
+        let is_well_formed = !code.is_ok() || self.is_well_formed(request, reply);
         match request.operation {
-            Operation::Check => return self.checked(link, request, reply),
-            operation if !is_whole => self.recorder.failure(operation, NOT_WHOLE, request.intended),
+            Operation::Check => return self.check_answered(link, request, reply),
+            operation if !is_well_formed => self.recorder.failure(operation, MALFORMED, request.intended),
             operation if code.is_ok() => {
                 self.recorder.success(operation, request.intended, request.sent, now);
             }
             operation => self.recorder.failure(operation, &code.to_string(), request.intended),
         }
-        if !is_whole {
-            self.doubt(link.number, request);
+        if !is_well_formed {
+            self.mark_in_doubt(link.number, request);
             if let Some(witness) = &mut self.witness {
-                witness.findings.violation(NOT_WHOLE, || request.operation.name().to_owned());
+                witness.findings.violation(MALFORMED, || request.operation.name().to_owned());
             }
         } else if self.witness.is_some() {
-            self.testify(link, request, reply, code);
-            if request.operation == Operation::Ephemeral && request.key == 0 && code.is_ok() {
+            self.verify_reply(link, request, reply, code);
+            if request.operation == Operation::Ephemeral && request.key != DELETES && code.is_ok() {
                 self.check_ephemeral(link, request.note, now);
             }
         }
         match request.operation {
             Operation::Watch => {
-                let left_at = reply.data_mzxid().filter(|_| code.is_ok());
-                self.watch_answered(link, request.key, left_at, now);
+                let watched_at = reply.data_mzxid().filter(|_| code.is_ok());
+                self.watch_answered(link, request.key, watched_at, now);
             }
             Operation::Set if request.key >= WATCHED_FROM => {
-                self.watched_set_answered(request.key, code.is_ok() && is_whole, now);
+                self.watched_set_answered(request.key, code.is_ok() && is_well_formed, now);
             }
-            // The server closes the connection after this answer; so do we.
+            // The server closes the connection after this reply, and the link must not reconnect.
             Operation::Session => {
                 link.phase = Phase::Idle;
                 self.session_over(link.index);
@@ -59,20 +60,18 @@ impl Traffic {
         }
     }
 
-    /// Whether the body of a successful answer is what this operation is answered with.
-    fn is_whole(&self, request: &InFlight, reply: &RawReply<'_>) -> bool {
+    /// Whether the body of a successful reply has the format that its operation requires.
+    fn is_well_formed(&self, request: &InFlight, reply: &RawReply<'_>) -> bool {
         let mut body = Decoder::new(reply.body);
         match request.operation {
             Operation::Set | Operation::Exists => Stat::decode(&mut body).is_ok(),
             Operation::Get | Operation::Watch => reply.data_and_stat().is_some(),
-            Operation::Create | Operation::CreateSequential | Operation::Sync => {
-                body.text("a path").is_ok_and(|path| path.starts_with('/'))
-            }
-            // Deletes the node of the last time, or creates another.
-            Operation::Ephemeral | Operation::Churn if request.key == 1 => true,
-            Operation::Ephemeral | Operation::Churn => {
-                body.text("a path").is_ok_and(|path| path.starts_with('/'))
-            }
+            Operation::Ephemeral | Operation::Churn if request.key == DELETES => true,
+            Operation::Create
+            | Operation::CreateSequential
+            | Operation::Sync
+            | Operation::Ephemeral
+            | Operation::Churn => body.text("a path").is_ok_and(|path| path.starts_with('/')),
             Operation::Multi => MultiResult::decode_list(&mut body)
                 .is_ok_and(|results| results.len() == self.plan.multi_parts),
             Operation::Children => {
@@ -84,14 +83,13 @@ impl Traffic {
             | Operation::Ping
             | Operation::Session
             | Operation::Event
-            | Operation::Step
             | Operation::Check
             | Operation::Claim => true,
         }
     }
 
-    /// A read that `--verify` has added: of a watched node, or of an ephemeral one.
-    fn checked(&mut self, link: &Link, request: &InFlight, reply: &RawReply<'_>) {
+    /// Handles the reply to a read that `--verify` has added, of a watched or an ephemeral znode.
+    fn check_answered(&mut self, link: &Link, request: &InFlight, reply: &RawReply<'_>) {
         if request.key >= WATCHED_FROM {
             if let Some(mzxid) = reply.data_mzxid().filter(|_| reply.code.is_ok()) {
                 self.watched_read(request.key, mzxid);
@@ -100,64 +98,49 @@ impl Traffic {
         }
         let Some(witness) = &mut self.witness else { return };
         witness.zxid(link.number, link.session.last_zxid, reply.zxid);
-        let owner = Stat::decode(&mut Decoder::new(reply.body)).ok().filter(|_| reply.code.is_ok());
-        witness.ephemeral(
-            link.number,
-            request.key,
-            request.note == 1,
-            link.session.id,
-            owner.map(|stat| stat.ephemeral_owner),
-        );
+        let stat = Stat::decode(&mut Decoder::new(reply.body)).ok().filter(|_| reply.code.is_ok());
+        let (must_exist, owner) = (request.note == 1, stat.map(|stat| stat.ephemeral_owner));
+        witness.ephemeral(link.number, request.key, must_exist, link.session.id, owner);
     }
 
-    fn testify(&mut self, link: &mut Link, request: &InFlight, reply: &RawReply<'_>, code: ErrorCode) {
+    /// Passes a reply to the witness. [`Self::is_well_formed`] has already checked that it decodes.
+    fn verify_reply(&mut self, link: &mut Link, request: &InFlight, reply: &RawReply<'_>, code: ErrorCode) {
         let Some(witness) = &mut self.witness else { return };
         witness.zxid(link.number, link.session.last_zxid, reply.zxid);
         let (connection, key) = (link.number, request.key);
         if !code.is_ok() {
             return;
         }
+        let mut body = Decoder::new(reply.body);
         match request.operation {
-            Operation::Set if key < WATCHED_FROM => match Stat::decode(&mut Decoder::new(reply.body)) {
-                Ok(stat) => {
-                    witness.set(connection, key, Stamp(request.note), &stat, reply.zxid, "set");
-                }
-                Err(error) => witness.findings.violation("a reply does not decode", || error.to_string()),
-            },
-            Operation::Get => match reply.data_and_stat() {
-                Some((data, stat)) => {
-                    witness.read(connection, key, &stat, request.operation.name());
-                    witness.value(connection, Some(key), data, &stat);
-                }
-                None => witness.findings.violation("a reply does not decode", || "getData".to_owned()),
-            },
-            Operation::Watch => {
-                if let Some((data, stat)) = reply.data_and_stat() {
-                    witness.value(connection, None, data, &stat);
-                }
+            Operation::Set
+                if key < WATCHED_FROM
+                    && let Ok(stat) = Stat::decode(&mut body) =>
+            {
+                witness.set(connection, key, Stamp(request.note), &stat, reply.zxid, "set");
+            }
+            Operation::Get if let Some((data, stat)) = reply.data_and_stat() => {
+                witness.read(connection, key, &stat, request.operation.name());
+                witness.value(connection, Some(key), data, &stat);
+            }
+            Operation::Watch if let Some((data, stat)) = reply.data_and_stat() => {
+                witness.value(connection, None, data, &stat);
             }
             Operation::Children if self.plan.pace.has(Operation::Churn) => {
                 witness.listed_under_churn(connection, reply.body);
             }
             Operation::Children => witness.listed(connection, reply.body),
-            Operation::Exists => match Stat::decode(&mut Decoder::new(reply.body)) {
-                Ok(stat) => witness.read(connection, key, &stat, request.operation.name()),
-                Err(error) => witness.findings.violation("a reply does not decode", || error.to_string()),
-            },
+            Operation::Exists if let Ok(stat) = Stat::decode(&mut body) => {
+                witness.read(connection, key, &stat, request.operation.name());
+            }
             Operation::Multi => {
-                let results = MultiResult::decode_list(&mut Decoder::new(reply.body)).unwrap_or_default();
+                let results = MultiResult::decode_list(&mut body).unwrap_or_default();
                 let mut sets = 0;
                 for (part, result) in results.iter().enumerate() {
                     if let MultiResult::DataSet(stat) = result {
-                        let part = part as u64;
-                        witness.set(
-                            connection,
-                            (key + part) % self.plan.keys.count,
-                            Stamp(request.note + part),
-                            stat,
-                            reply.zxid,
-                            "multi",
-                        );
+                        let key = (key + part as u64) % self.plan.keys.count;
+                        let stamp = Stamp(request.note + part as u64);
+                        witness.set(connection, key, stamp, stat, reply.zxid, "multi");
                         sets += 1;
                     }
                 }
@@ -167,20 +150,17 @@ impl Traffic {
             }
             Operation::Create => witness.created(connection, key, Stamp(request.note), reply.zxid),
             Operation::Delete => witness.deleted(connection, key),
-            Operation::CreateSequential => match Decoder::new(reply.body).text("CreateResponse.path") {
-                Ok(path) => {
-                    let mut asked = Vec::new();
-                    put_sequence_path(&self.plan.root, &mut asked);
-                    witness.sequence(&path, &asked, Stamp(request.note), reply.zxid);
-                }
-                Err(error) => witness.findings.violation("a reply does not decode", || error.to_string()),
-            },
+            Operation::CreateSequential if let Ok(path) = body.text("CreateResponse.path") => {
+                let mut prefix = Vec::new();
+                put_sequence_path(&self.plan.root, &mut prefix);
+                witness.sequence(&path, &prefix, Stamp(request.note), reply.zxid);
+            }
             _ => {}
         }
     }
 
-    /// A request whose answer will never come may or may not have been done.
-    pub(super) fn doubt(&mut self, link: u64, request: &InFlight) {
+    /// Records that a write without a usable reply may or may not have been applied.
+    pub(super) fn mark_in_doubt(&mut self, link: u64, request: &InFlight) {
         let Some(witness) = &mut self.witness else { return };
         match request.operation {
             Operation::Set if request.key < WATCHED_FROM => witness.set_in_doubt(request.key),
@@ -195,10 +175,10 @@ impl Traffic {
         }
     }
 
-    /// A session of the churn that never came to be, or was cut.
+    /// Handles a `session` operation whose connection has failed.
     pub(super) fn session_lost(&mut self, link: &mut Link, why: &Loss, now: Nanos) {
         if link.in_flight.is_empty() {
-            let intended = self.tallies[link.index].session_intended;
+            let intended = self.link_states[link.index].session_intended;
             self.recorder.unanswered(Operation::Session, why.name(), intended, now);
             self.in_flight -= 1;
         }

@@ -1,8 +1,7 @@
-//! When each request of an open loop is meant to be sent, and which operation it is: fixed by the seed alone.
+//! The schedule of an open loop: the due time and the operation of each request. It depends only on the seed.
 //!
-//! The schedule has random numbers of its own. What the server does, which connection has room and how large values
-//! are changes nothing in it, so that two runs with one seed (and one number of `--cores`) ask for the same operations
-//! at the same times.
+//! The schedule has its own random numbers, so the server's replies and the sizes of values do not affect it.
+//! Two runs with the same seed and `--cores` send the same operations at the same times.
 
 use crate::{
     measure::clock::{Nanos, SECOND},
@@ -17,7 +16,6 @@ use crate::{
 pub struct Due {
     /// When it is meant to be sent.
     pub at: Nanos,
-    /// What.
     pub operation: Operation,
 }
 
@@ -42,7 +40,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// The share of core `core` of `cores` of these streams from `begin` on, until [`Schedule::end_at`].
+    /// The share of these streams that one of `cores` sending threads sends, from `begin` to
+    /// [`Schedule::end_at`].
     pub fn new(
         streams: &[Stream],
         poisson: bool,
@@ -85,7 +84,7 @@ impl Schedule {
         self.due.filter(|(_, due)| (due.at as f64) < self.until).map(|(_, due)| due)
     }
 
-    /// Takes what [`Schedule::peek`] showed.
+    /// Removes and returns the request that [`Schedule::peek`] shows.
     pub fn take(&mut self) -> Option<Due> {
         let due = self.peek()?;
         let (index, _) = self.due.take()?;
@@ -127,8 +126,7 @@ mod tests {
         }
     }
 
-    /// Arrivals that are called Poisson must be: exponential gaps, independent of each other, counts as scattered as
-    /// their mean.
+    /// Poisson arrivals have independent, exponential gaps, and the variance of their counts equals the mean.
     #[test]
     fn poisson_arrivals_are_poisson() {
         for cores in [1, 3] {
@@ -163,9 +161,9 @@ mod tests {
     /// Two runs with one seed must be the same load; with another seed they must not.
     #[test]
     fn a_seed_gives_one_schedule() {
-        let of = |seed| schedule(1_000.0, "set=1,get=2,create=1", true, 0, 1, seed);
-        assert_eq!(of(5), of(5));
-        assert_ne!(of(5), of(6));
+        let with_seed = |seed| schedule(1_000.0, "set=1,get=2,create=1", true, 0, 1, seed);
+        assert_eq!(with_seed(5), with_seed(5));
+        assert_ne!(with_seed(5), with_seed(6));
     }
 
     /// A request that cannot be sent now is looked at again and again: it must stay the same one.

@@ -1,17 +1,17 @@
-//! Writing each operation to a connection.
+//! Sends the operations of the generated load, and keeps the connections of a closed loop full.
 
-use super::{Errand, Stage, Traffic};
+use super::{Deferred, Stage, Traffic};
 use crate::{
     connection::{
         engine::Links,
-        link::{Ask, Link, Phase, Session},
+        link::{Link, Phase, RequestSpec, Session},
     },
     measure::clock::Nanos,
     workload::{
         mix::Pace,
         operation::{
-            Mode, Operation, put_create, put_delete, put_multi_end, put_multi_part, put_path, put_read,
-            put_set,
+            Mode, Operation, literal, put_create, put_delete, put_multi_end, put_multi_part, put_path,
+            put_read, put_set,
         },
         paths::{put_churned_path, put_created_path, put_ephemeral_path, put_list_path, put_sequence_path},
         stamp::Stamp,
@@ -19,14 +19,17 @@ use crate::{
 };
 use zkfast_wire::OpCode;
 
+/// The `key` of an `ephemeral` or `churn` request that deletes its znode. One that creates it has 0.
+pub(super) const DELETES: u64 = 1;
+
 impl Traffic {
-    /// The stamp of the next value, which no other write of this run has; `value` holds it, cut at its length.
+    /// Chooses the size of the next value, writes a unique stamp into `self.value`, and returns the stamp.
     fn next_stamp(&mut self) -> Stamp {
         let bytes = self.plan.values.choose(&mut self.random);
         self.stamp_of(bytes)
     }
 
-    /// The same for what follows an answer.
+    /// Like [`Self::next_stamp`], for the set of a watch cycle.
     pub(super) fn next_stamp_of_cycle(&mut self) -> Stamp {
         let bytes = self.plan.values.choose(&mut self.random_of_cycles);
         self.stamp_of(bytes)
@@ -42,13 +45,13 @@ impl Traffic {
     /// Writes one operation that needs nothing but this link.
     pub(super) fn issue(&mut self, link: &mut Link, operation: Operation, intended: Nanos, now: Nanos) {
         self.in_flight += 1;
-        let ask = |op, key, note| Ask { op, operation, key, note, intended };
+        let spec = |op, key, note| RequestSpec { op, operation, key, note, intended };
         match operation {
             Operation::Set => {
                 let key = self.chooser.next(&mut self.random);
                 let stamp = self.next_stamp();
                 let keys = &self.plan.keys;
-                link.request(now, ask(OpCode::SetData, key, stamp.0), |out| {
+                link.request(now, spec(OpCode::SetData, key, stamp.0), |out| {
                     put_set(out, |out| keys.put(key, out), &self.value[..stamp.bytes()]);
                 });
             }
@@ -56,78 +59,62 @@ impl Traffic {
                 let key = self.chooser.next(&mut self.random);
                 let keys = &self.plan.keys;
                 let op = if operation == Operation::Get { OpCode::GetData } else { OpCode::Exists };
-                link.request(now, ask(op, key, 0), |out| put_read(out, |out| keys.put(key, out), false));
+                link.request(now, spec(op, key, 0), |out| put_read(out, |out| keys.put(key, out), false));
             }
-            Operation::Create => self.create(link, operation, intended, now),
+            Operation::Create => self.create(link, intended, now),
             Operation::Delete => {
-                let tally = &mut self.tallies[link.index];
-                if tally.deleted == tally.created {
-                    // Nothing to delete: create what the next delete will take.
-                    return self.create(link, Operation::Create, intended, now);
+                let state = &mut self.link_states[link.index];
+                if state.deleted == state.created {
+                    // There is nothing to delete, so create a znode for the next delete.
+                    return self.create(link, intended, now);
                 }
-                let number = tally.deleted;
-                tally.deleted += 1;
+                let number = state.deleted;
+                state.deleted += 1;
                 let (root, connection) = (&self.plan.root, link.number);
-                link.request(now, ask(OpCode::Delete, number, 0), |out| {
+                link.request(now, spec(OpCode::Delete, number, 0), |out| {
                     put_delete(out, |out| put_created_path(root, connection, number, out));
                 });
             }
             Operation::CreateSequential => {
                 let stamp = self.next_stamp();
                 let root = &self.plan.root;
-                link.request(now, ask(OpCode::Create, 0, stamp.0), |out| {
+                link.request(now, spec(OpCode::Create, 0, stamp.0), |out| {
                     let value = &self.value[..stamp.bytes()];
                     put_create(out, |out| put_sequence_path(root, out), value, Mode::Sequential);
                 });
             }
             Operation::Children => {
                 let root = &self.plan.root;
-                link.request(now, ask(OpCode::GetChildren2, 0, 0), |out| {
+                link.request(now, spec(OpCode::GetChildren2, 0, 0), |out| {
                     put_read(out, |out| put_list_path(root, out), false);
                 });
             }
             Operation::Multi => self.multi(link, intended, now),
             Operation::Ephemeral => {
-                let tally = &mut self.tallies[link.index];
-                let exists = tally.ephemeral;
-                tally.ephemeral = !exists;
-                // A new name each time: after a lost connection nobody knows whether the old node is still there.
-                tally.ephemerals += u64::from(!exists);
-                let (root, connection, number) = (&self.plan.root, link.number, tally.ephemerals);
+                let state = &mut self.link_states[link.index];
+                let exists = state.ephemeral;
+                state.ephemeral = !exists;
+                // Use a new name each time, because after a lost connection the old znode may still exist.
+                state.ephemerals += u64::from(!exists);
+                let (root, connection, number) = (&self.plan.root, link.number, state.ephemerals);
                 let path = |out: &mut Vec<u8>| put_ephemeral_path(root, connection, number, out);
-                if exists {
-                    link.request(now, ask(OpCode::Delete, 1, number), |out| put_delete(out, path));
-                } else {
-                    link.request(now, ask(OpCode::Create, 0, number), |out| {
-                        put_create(out, path, b"", Mode::Ephemeral)
-                    });
-                }
+                toggle_ephemeral(link, spec(OpCode::Create, 0, number), exists, path, now);
             }
             Operation::Churn => {
-                let churned = &mut self.tallies[link.index].churned;
+                let churned = &mut self.link_states[link.index].churned;
                 let (root, connection, number, exists) =
                     (&self.plan.root, link.number, *churned / 2, *churned % 2 == 1);
                 *churned += 1;
                 let path = |out: &mut Vec<u8>| put_churned_path(root, connection, number, out);
-                if exists {
-                    link.request(now, ask(OpCode::Delete, 1, number), |out| put_delete(out, path));
-                } else {
-                    link.request(now, ask(OpCode::Create, 0, number), |out| {
-                        put_create(out, path, b"", Mode::Ephemeral)
-                    });
-                }
+                toggle_ephemeral(link, spec(OpCode::Create, 0, number), exists, path, now);
             }
             Operation::Sync => {
-                let root = &self.plan.root;
-                link.request(now, ask(OpCode::Sync, 0, 0), |out| {
-                    put_path(out, |out| out.extend_from_slice(root.as_bytes()));
-                });
+                link.request(now, spec(OpCode::Sync, 0, 0), |out| put_path(out, literal(&self.plan.root)))
             }
-            Operation::Ping => link.request(now, ask(OpCode::Ping, 0, 0), |_| {}),
+            Operation::Ping => link.request(now, spec(OpCode::Ping, 0, 0), |_| {}),
             Operation::Session
             | Operation::Watch
             | Operation::Event
-            | Operation::Step
             | Operation::Check
             | Operation::Claim => {
                 unreachable!("{} is begun elsewhere", operation.name())
@@ -135,14 +122,20 @@ impl Traffic {
         }
     }
 
-    fn create(&mut self, link: &mut Link, operation: Operation, intended: Nanos, now: Nanos) {
-        let tally = &mut self.tallies[link.index];
-        let number = tally.created;
-        tally.created += 1;
+    fn create(&mut self, link: &mut Link, intended: Nanos, now: Nanos) {
+        let state = &mut self.link_states[link.index];
+        let number = state.created;
+        state.created += 1;
         let stamp = self.next_stamp();
         let (root, connection) = (&self.plan.root, link.number);
-        let ask = Ask { op: OpCode::Create, operation, key: number, note: stamp.0, intended };
-        link.request(now, ask, |out| {
+        let spec = RequestSpec {
+            op: OpCode::Create,
+            operation: Operation::Create,
+            key: number,
+            note: stamp.0,
+            intended,
+        };
+        link.request(now, spec, |out| {
             let path = |out: &mut Vec<u8>| put_created_path(root, connection, number, out);
             put_create(out, path, &self.value[..stamp.bytes()], Mode::Persistent);
         });
@@ -155,11 +148,16 @@ impl Traffic {
         self.written += parts;
         let keys = &self.plan.keys;
         let value = &mut self.value;
-        let ask =
-            Ask { op: OpCode::Multi, operation: Operation::Multi, key: first, note: first_stamp.0, intended };
-        link.request(now, ask, |out| {
+        let spec = RequestSpec {
+            op: OpCode::Multi,
+            operation: Operation::Multi,
+            key: first,
+            note: first_stamp.0,
+            intended,
+        };
+        link.request(now, spec, |out| {
             for part in 0..parts {
-                // The number of the write is in the low bits.
+                // The parts get consecutive stamps, because the low bits of a stamp are the write's number.
                 Stamp(first_stamp.0 + part).write(value);
                 let value = &value[..first_stamp.bytes()];
                 put_multi_part(out, OpCode::SetData, |out| {
@@ -170,22 +168,23 @@ impl Traffic {
         });
     }
 
-    /// Looks at the ephemeral node that this connection has just created. Whether it must be there still (and is not
-    /// being deleted) is noted.
+    /// For `--verify`, reads the ephemeral znode that this connection has just created. The request's `note`
+    /// is 1 if the znode must still exist, because its delete was not sent yet.
     pub(super) fn check_ephemeral(&mut self, link: &mut Link, number: u64, now: Nanos) {
-        let tally = self.tallies[link.index];
-        let must_be = u64::from(tally.ephemeral && tally.ephemerals == number);
+        let state = self.link_states[link.index];
+        let must_exist = u64::from(state.ephemeral && state.ephemerals == number);
         self.in_flight += 1;
         let (root, connection) = (&self.plan.root, link.number);
         let operation = Operation::Check;
-        let ask = Ask { op: OpCode::Exists, operation, key: number, note: must_be, intended: now };
-        link.request(now, ask, |out| {
+        let spec =
+            RequestSpec { op: OpCode::Exists, operation, key: number, note: must_exist, intended: now };
+        link.request(now, spec, |out| {
             put_read(out, |out| put_ephemeral_path(root, connection, number, out), false);
         });
     }
 
-    /// Opens a connection for one session of the churn, wanted by link `owner` of a closed loop; `false` if all of them
-    /// are busy.
+    /// Begins a `session` operation on an idle link, or returns `false` if there is none. In a closed loop,
+    /// `owner` is the regular link whose mix has chosen the operation.
     pub(super) fn begin_session(
         &mut self,
         links: &mut Links,
@@ -198,8 +197,8 @@ impl Traffic {
             let index = self.regular + self.churn_cursor;
             self.churn_cursor = (self.churn_cursor + 1) % churn;
             if links.all[index].phase == Phase::Idle {
-                let tally = &mut self.tallies[index];
-                (tally.session_intended, tally.session_began, tally.session_owner) = (intended, now, owner);
+                let state = &mut self.link_states[index];
+                (state.session_intended, state.session_began, state.session_owner) = (intended, now, owner);
                 self.in_flight += 1;
                 links.all[index].session = Session::default();
                 links.connect(index);
@@ -219,20 +218,20 @@ impl Traffic {
         }
     }
 
-    /// The churn's session is there: close it.
+    /// Closes the session that a `session` operation has just opened.
     pub(super) fn session_ready(&mut self, link: &mut Link, now: Nanos) {
-        let tally = self.tallies[link.index];
-        link.close_session(tally.session_intended, tally.session_began, now);
+        let state = self.link_states[link.index];
+        link.close_session(state.session_intended, state.session_began, now);
     }
 
-    /// A session of the churn is over: a request that had to wait for that goes on.
+    /// Ends a `session` operation. In a closed loop, its owner may then begin another operation.
     pub(super) fn session_over(&mut self, link: usize) {
-        let owner = self.tallies[link].session_owner;
+        let owner = self.link_states[link].session_owner;
         if owner < self.regular {
-            let own = &mut self.tallies[owner].own_sessions;
-            *own = own.saturating_sub(1);
-            self.errands.push(Errand::Refill(owner));
-            self.errands.push(Errand::BeginSessions);
+            let sessions = &mut self.link_states[owner].sessions;
+            *sessions = sessions.saturating_sub(1);
+            self.deferred.push(Deferred::Refill(owner));
+            self.deferred.push(Deferred::BeginSessions);
         }
     }
 
@@ -245,13 +244,14 @@ impl Traffic {
         if !matches!(self.plan.pace, Pace::Closed { .. }) || link.index >= self.regular {
             return;
         }
-        let tally = &mut self.tallies[link.index];
-        tally.own = tally.own.saturating_sub(1);
+        let state = &mut self.link_states[link.index];
+        state.operations = state.operations.saturating_sub(1);
         self.fill(link, now);
     }
 
-    /// Begins operations on a link of a closed loop until as many are under way as are wanted. A watch cycle is one from
-    /// its read to its event, a session from the wish to its end, so that all come as often as the mix says.
+    /// Begins operations on a link of a closed loop until `in_flight` are in progress. A watch cycle counts
+    /// as one operation from its read to its event, and a session from its choice to its close. That keeps
+    /// the mix's weights.
     pub(super) fn fill(&mut self, link: &mut Link, now: Nanos) {
         let plan = self.plan.clone();
         let Pace::Closed { mix, in_flight } = &plan.pace else { return };
@@ -259,34 +259,51 @@ impl Traffic {
         if !self.may_begin(now) || !link.is_ready() {
             return;
         }
-        while self.tallies[index].waiting_watches > 0
-            && let Some(place) = self.watches.free(index)
+        while self.link_states[index].waiting_watches > 0
+            && let Some(slot) = self.watches.free(index)
         {
-            self.tallies[index].waiting_watches -= 1;
-            self.begin_watch(link, place, now, now);
+            self.link_states[index].waiting_watches -= 1;
+            self.begin_watch(link, slot, now, now);
         }
-        // A link with bytes unsent has requests in flight, whose answers come back to this place.
-        while self.tallies[index].own + self.tallies[index].own_sessions < *in_flight
+        // A link with unsent bytes has requests in flight, and their replies call this function again.
+        while self.link_states[index].operations + self.link_states[index].sessions < *in_flight
             && link.unsent() < self.unsent_limit
         {
             match mix.next(&mut self.random) {
                 Operation::Session => {
-                    self.tallies[index].own_sessions += 1;
+                    self.link_states[index].sessions += 1;
                     self.waiting_sessions.push_back((index, now));
-                    self.errands.push(Errand::BeginSessions);
+                    self.deferred.push(Deferred::BeginSessions);
                 }
                 Operation::Watch => {
-                    self.tallies[index].own += 1;
+                    self.link_states[index].operations += 1;
                     match self.watches.free(index) {
-                        Some(place) => self.begin_watch(link, place, now, now),
-                        None => self.tallies[index].waiting_watches += 1,
+                        Some(slot) => self.begin_watch(link, slot, now, now),
+                        None => self.link_states[index].waiting_watches += 1,
                     }
                 }
                 operation => {
-                    self.tallies[index].own += 1;
+                    self.link_states[index].operations += 1;
                     self.issue(link, operation, now, now);
                 }
             }
         }
+    }
+}
+
+/// Sends `create` for the ephemeral znode at `path`, or a delete instead if the znode `exists`.
+fn toggle_ephemeral(
+    link: &mut Link,
+    create: RequestSpec,
+    exists: bool,
+    path: impl FnOnce(&mut Vec<u8>),
+    now: Nanos,
+) {
+    if exists {
+        link.request(now, RequestSpec { op: OpCode::Delete, key: DELETES, ..create }, |out| {
+            put_delete(out, path)
+        });
+    } else {
+        link.request(now, create, |out| put_create(out, path, b"", Mode::Ephemeral));
     }
 }

@@ -1,13 +1,14 @@
-//! Watch cycles: a read leaves a watch, a set from another connection makes it fire, the event ends the cycle.
+//! Watch cycles: a read sets a watch, a set from another connection triggers it, and the event ends the
+//! cycle.
 //!
-//! Each connection has some nodes of its own to watch, one for each cycle that it may have under way. Whatever fails
-//! on the way (the read, the set, either connection, the event that never comes) ends the cycle and is counted.
+//! Each connection has a few *slots*, each with its own znode and at most one cycle in progress. Any failure
+//! ends the cycle and is counted: of the read, the set, a connection or the event.
 
-use super::{Errand, Traffic};
+use super::{Deferred, Traffic};
 use crate::{
     connection::{
         engine::{Links, Loss},
-        link::{Ask, InFlight, Link},
+        link::{InFlight, Link, RequestSpec},
     },
     measure::clock::{MILLISECOND, Nanos},
     workload::{
@@ -21,22 +22,23 @@ use zkfast_wire::{
     watch::{EventKind, WatcherEvent},
 };
 
-/// Keys from here on are not of the key space but watched nodes.
+/// The `key` of a request for a watched znode is this offset plus the cycle's index. Lower keys are ordinary
+/// znodes.
 pub(super) const WATCHED_FROM: u64 = 1 << 62;
 /// How often overdue events are looked for.
-const LOOK_EVERY: Nanos = 200 * MILLISECOND;
+const CHECK_EVERY: Nanos = 200 * MILLISECOND;
 /// Name under which an event that never came is counted.
 const NO_EVENT: &str = "no event";
 
-/// Where a cycle is.
+/// The state of a cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum State {
-    /// None is under way.
+    /// The slot has no cycle in progress.
     #[default]
     Free,
-    /// The read that leaves the watch is on its way.
+    /// The read that sets the watch is in flight.
     Arming,
-    /// The watch is there; a set is to be sent.
+    /// The watch is set, and the setData is not sent yet.
     Armed,
     /// The set was sent.
     Fired {
@@ -49,27 +51,27 @@ enum State {
 #[derive(Clone, Copy, Debug, Default)]
 struct Cycle {
     state: State,
-    /// mzxid at which the watch was left.
+    /// The znode's mzxid when the watch was set.
     zxid: Zxid,
 }
 
 /// The cycles of all connections of a core.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    /// By connection, `per_link` each.
+    /// The slots, `per_link` for each connection. The parameter `at` is always an index into this list.
     cycles: Vec<Cycle>,
     per_link: usize,
-    next_look: Nanos,
+    next_check: Nanos,
     /// Cycles whose set was sent and whose event has not come.
     pub(super) awaited: u64,
 }
 
 impl Watches {
     pub(super) fn new(links: usize, per_link: usize) -> Self {
-        Self { cycles: vec![Cycle::default(); links * per_link], per_link, next_look: 0, awaited: 0 }
+        Self { cycles: vec![Cycle::default(); links * per_link], per_link, next_check: 0, awaited: 0 }
     }
 
-    /// A place for another cycle of this connection.
+    /// A free slot of this connection.
     pub(super) fn free(&self, link: usize) -> Option<usize> {
         let own = &self.cycles[link * self.per_link..(link + 1) * self.per_link];
         own.iter().position(|cycle| cycle.state == State::Free)
@@ -92,27 +94,38 @@ impl Traffic {
         String::from_utf8_lossy_owned(path)
     }
 
-    /// Begins a cycle on a connection that has a place for it.
-    pub(super) fn begin_watch(&mut self, link: &mut Link, place: usize, intended: Nanos, now: Nanos) {
-        let cycle = &mut self.watches.cycles[link.index * self.watches.per_link + place];
-        // Until the answer says at which zxid the watch was left, nothing can be newer than it.
+    /// Begins a cycle in a free slot.
+    pub(super) fn begin_watch(&mut self, link: &mut Link, slot: usize, intended: Nanos, now: Nanos) {
+        let cycle = &mut self.watches.cycles[link.index * self.watches.per_link + slot];
+        // The mzxid is unknown until the reply. The maximum keeps any read from counting as newer.
         *cycle = Cycle { state: State::Arming, zxid: Zxid(i64::MAX) };
         self.in_flight += 1;
         let (root, number) = (&self.plan.root, link.number);
-        let ask =
-            Ask { op: OpCode::GetData, operation: Operation::Watch, key: place as u64, note: 0, intended };
-        link.request(now, ask, |out| {
-            put_read(out, |out| put_watched_path(root, number, place as u64, out), true);
+        let spec = RequestSpec {
+            op: OpCode::GetData,
+            operation: Operation::Watch,
+            key: slot as u64,
+            note: 0,
+            intended,
+        };
+        link.request(now, spec, |out| {
+            put_read(out, |out| put_watched_path(root, number, slot as u64, out), true);
         });
     }
 
-    /// The read was answered: `left_at` is the mzxid of what it read, `None` if it failed.
-    pub(super) fn watch_answered(&mut self, link: &mut Link, place: u64, left_at: Option<Zxid>, now: Nanos) {
-        let at = link.index * self.watches.per_link + place as usize;
-        match left_at {
+    /// Handles the reply to the read. `watched_at` is the znode's mzxid, or `None` if the read has failed.
+    pub(super) fn watch_answered(
+        &mut self,
+        link: &mut Link,
+        slot: u64,
+        watched_at: Option<Zxid>,
+        now: Nanos,
+    ) {
+        let at = link.index * self.watches.per_link + slot as usize;
+        match watched_at {
             Some(zxid) => {
                 self.watches.cycles[at] = Cycle { state: State::Armed, zxid };
-                self.errands.push(Errand::SetWatched(at));
+                self.deferred.push(Deferred::SetWatched(at));
             }
             None => {
                 self.watches.end(at);
@@ -121,13 +134,14 @@ impl Traffic {
         }
     }
 
-    /// Sets a watched node, from a neighbour of the connection that watches it; `false` if there is none now.
+    /// Sets a watched znode through the next ready connection after the watcher. Returns `false` if none is
+    /// ready.
     pub(super) fn set_watched(&mut self, links: &mut Links, at: usize, now: Nanos) -> bool {
         if self.watches.cycles[at].state != State::Armed {
             return true;
         }
         let watcher = at / self.watches.per_link;
-        let place = (at % self.watches.per_link) as u64;
+        let slot = (at % self.watches.per_link) as u64;
         let mut others = (1..=self.regular).map(|step| (watcher + step) % self.regular);
         let Some(writer) = others.find(|index| links.all[*index].is_ready()) else { return false };
         let stamp = self.next_stamp_of_cycle();
@@ -136,16 +150,11 @@ impl Traffic {
         self.watches.awaited += 1;
         self.in_flight += 1;
         let root = &self.plan.root;
-        // The key says which cycle, so that the answer finds it.
-        let ask = Ask {
-            op: OpCode::SetData,
-            operation: Operation::Set,
-            key: WATCHED_FROM + at as u64,
-            note: stamp.0,
-            intended: now,
-        };
-        links.for_writing(writer).request(now, ask, |out| {
-            put_set(out, |out| put_watched_path(root, number, place, out), &self.value[..stamp.bytes()]);
+        let key = WATCHED_FROM + at as u64;
+        let spec =
+            RequestSpec { op: OpCode::SetData, operation: Operation::Set, key, note: stamp.0, intended: now };
+        links.for_writing(writer).request(now, spec, |out| {
+            put_set(out, |out| put_watched_path(root, number, slot, out), &self.value[..stamp.bytes()]);
         });
         true
     }
@@ -155,7 +164,7 @@ impl Traffic {
         let at = (key - WATCHED_FROM) as usize;
         if !is_ok {
             if self.watches.end(at) {
-                self.errands.push(Errand::Completed(at / self.watches.per_link));
+                self.deferred.push(Deferred::Completed(at / self.watches.per_link));
             }
             return;
         }
@@ -163,13 +172,13 @@ impl Traffic {
             *answered = Some(now);
         }
         if self.witness.is_some() {
-            self.errands.push(Errand::ReadWatched(at));
+            self.deferred.push(Deferred::ReadWatched(at));
         }
     }
 
     /// Reads a watched node, to see whether the new value overtakes the event.
     pub(super) fn read_watched(&mut self, links: &mut Links, at: usize, now: Nanos) {
-        let place = (at % self.watches.per_link) as u64;
+        let slot = (at % self.watches.per_link) as u64;
         let index = at / self.watches.per_link;
         if !links.all[index].is_ready() {
             return;
@@ -178,13 +187,14 @@ impl Traffic {
         self.in_flight += 1;
         let (root, number) = (&self.plan.root, link.number);
         let key = WATCHED_FROM + at as u64;
-        let ask = Ask { op: OpCode::GetData, operation: Operation::Check, key, note: 0, intended: now };
-        link.request(now, ask, |out| {
-            put_read(out, |out| put_watched_path(root, number, place, out), false);
+        let spec =
+            RequestSpec { op: OpCode::GetData, operation: Operation::Check, key, note: 0, intended: now };
+        link.request(now, spec, |out| {
+            put_read(out, |out| put_watched_path(root, number, slot, out), false);
         });
     }
 
-    /// What [`Traffic::read_watched`] read has `mzxid`.
+    /// Checks the reply to [`Traffic::read_watched`]: the new value must not arrive before its event.
     pub(super) fn watched_read(&mut self, key: u64, mzxid: Zxid) {
         let at = (key - WATCHED_FROM) as usize;
         let Cycle { state, zxid } = self.watches.cycles[at];
@@ -196,7 +206,7 @@ impl Traffic {
         });
     }
 
-    /// An event came.
+    /// Handles a watch event. The last number in its path is the slot.
     pub(super) fn watched_event(
         &mut self,
         link: &mut Link,
@@ -205,10 +215,10 @@ impl Traffic {
         now: Nanos,
     ) {
         let digits = event.path.rsplit('-').next().unwrap_or_default();
-        let Some(place) = digits.parse().ok().filter(|place: &usize| *place < self.watches.per_link) else {
+        let Some(slot) = digits.parse().ok().filter(|slot: &usize| *slot < self.watches.per_link) else {
             return;
         };
-        let at = link.index * self.watches.per_link + place;
+        let at = link.index * self.watches.per_link + slot;
         let Cycle { state, zxid: watched_at } = self.watches.cycles[at];
         let (State::Fired { at: set_at, .. }, EventKind::NodeDataChanged) = (state, event.kind) else {
             if let Some(witness) = &mut self.witness
@@ -233,14 +243,13 @@ impl Traffic {
         self.complete(link, now);
     }
 
-    /// The connection that carried a set is gone: whether it was done, nobody knows. Another set makes the watch fire
-    /// if it was not.
+    /// Handles a set whose connection was lost. It may not have been applied, so another set is sent.
     pub(super) fn watched_set_lost(&mut self, request: &InFlight) {
         let at = (request.key - WATCHED_FROM) as usize;
         if let State::Fired { answered: None, .. } = self.watches.cycles[at].state {
             self.watches.cycles[at].state = State::Armed;
             self.watches.awaited -= 1;
-            self.errands.push(Errand::SetWatched(at));
+            self.deferred.push(Deferred::SetWatched(at));
         }
     }
 
@@ -254,30 +263,30 @@ impl Traffic {
         }
     }
 
-    /// Gives up the events that are overdue, which would block their cycles for ever.
-    pub(super) fn give_up_events(&mut self, now: Nanos) {
-        if self.watches.awaited == 0 || now < self.watches.next_look {
+    /// Counts the overdue events as missing. They would otherwise block their slots for ever.
+    pub(super) fn time_out_events(&mut self, now: Nanos) {
+        if self.watches.awaited == 0 || now < self.watches.next_check {
             return;
         }
-        self.watches.next_look = now + LOOK_EVERY;
+        self.watches.next_check = now + CHECK_EVERY;
         for at in 0..self.watches.cycles.len() {
             if let State::Fired { at: set_at, answered: Some(answered) } = self.watches.cycles[at].state
                 && now.saturating_sub(answered) > EVENT_TIMEOUT
             {
                 self.event_missing(at, set_at, now.saturating_sub(answered));
-                self.errands.push(Errand::Completed(at / self.watches.per_link));
+                self.deferred.push(Deferred::Completed(at / self.watches.per_link));
             }
         }
     }
 
-    /// At the end: what has not come does not come any more.
+    /// Ends all cycles at the end of the run, and counts the awaited events as missing.
     pub(super) fn leave_watches(&mut self, now: Nanos) {
         for at in 0..self.watches.cycles.len() {
             match self.watches.cycles[at].state {
                 State::Fired { at: set_at, answered: Some(answered) } => {
                     self.event_missing(at, set_at, now.saturating_sub(answered));
                 }
-                // Of the request itself it is said elsewhere.
+                // An unanswered request is already counted as a failure of its own.
                 State::Fired { answered: None, .. } | State::Free | State::Arming | State::Armed => {
                     self.watches.end(at);
                 }

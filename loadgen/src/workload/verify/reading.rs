@@ -1,4 +1,5 @@
-//! What a read returns while the load runs: values that somebody has written, and lists that are whole.
+//! The checks of `--verify` on reads during the load: each value was written by this run, and each list of
+//! children is complete.
 
 use super::Witness;
 use crate::workload::{
@@ -11,7 +12,7 @@ use std::{
 };
 use zkfast_wire::{Stat, jute::Decoder};
 
-/// What is known of the list that nobody changes while a run reads it: names, and a sum that their order does not touch.
+/// The fingerprint of a list of children: their number, and a sum of their hashes, which ignores their order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct List {
     names: usize,
@@ -19,26 +20,19 @@ pub(crate) struct List {
 }
 
 impl Witness {
-    /// For a run whose cores write these values.
+    /// A witness for a run that writes these values.
     pub fn of(values: Expectation) -> Self {
         Self { values, ..Self::default() }
     }
 
-    /// A read returned `value` with `stat`; `key` is that of the key space, if it is of it.
+    /// Checks a value that a read has returned. `key` is `None` for a watched znode.
     pub fn value(&mut self, link: u64, key: Option<u64>, value: &[u8], stat: &Stat) {
-        let what = || key.map_or("a watched node".to_owned(), |key| format!("key {key}"));
-        self.findings.check(
-            usize::try_from(stat.data_length) == Ok(value.len()),
-            "a value has another length than its stat",
-            || {
-                format!(
-                    "connection {link}, {}: expected {} bytes, found {}",
-                    what(),
-                    stat.data_length,
-                    value.len()
-                )
-            },
-        );
+        let znode = || key.map_or("a watched node".to_owned(), |key| format!("key {key}"));
+        let (length, mzxid) = (stat.data_length, stat.mzxid);
+        let show =
+            || format!("connection {link}, {}: expected {length} bytes, found {}", znode(), value.len());
+        let has_length = usize::try_from(length) == Ok(value.len());
+        self.findings.check(has_length, "a value has another length than its stat", show);
         let acknowledged = key
             .and_then(|key| self.sets.get(&key))
             .filter(|set| set.count > 0 && (set.mzxid, set.version) == (stat.mzxid, stat.version))
@@ -46,26 +40,24 @@ impl Witness {
         let expected = match acknowledged {
             Some(stamp) => self.values.value(stamp),
             None if value.iter().all(|byte| *byte == FIRST_BYTE) => return,
-            // Too short to name its write.
+            // The value is too short for a stamp.
             None if value.len() < size_of::<Stamp>() => return,
             None => Stamp::read(value).and_then(|stamp| self.values.value(stamp)),
+        };
+        let show = || {
+            let found = super::describe_value(value);
+            let expected = expected.as_deref().map_or("one of this run".to_owned(), super::describe_value);
+            format!("connection {link}, {}, mzxid {mzxid}: expected {expected}, found {found}", znode())
         };
         self.findings.check(
             expected.as_deref() == Some(value),
             "a read value is none that was written",
-            || {
-                let found = super::shown(value);
-                let expected = expected.as_deref().map_or("one of this run".to_owned(), super::shown);
-                format!(
-                    "connection {link}, {}, mzxid {}: expected {expected}, found {found}",
-                    what(),
-                    stat.mzxid
-                )
-            },
+            show,
         );
     }
 
-    /// A list of children with its stat, of the node that nobody changes while the run lasts.
+    /// Checks a getChildren2 reply for a list that the load does not change. It must equal the first such
+    /// reply.
     pub(crate) fn listed(&mut self, link: u64, body: &[u8]) {
         let Some(list) = self.listed_under_churn(link, body) else { return };
         let first = *self.list.get_or_insert(list);
@@ -77,7 +69,7 @@ impl Witness {
         });
     }
 
-    /// The same of a list that changes: it must agree with its stat.
+    /// Checks a getChildren2 reply for a list that may change. Its length must agree with its stat.
     pub(crate) fn listed_under_churn(&mut self, link: u64, body: &[u8]) -> Option<List> {
         let mut decoder = Decoder::new(body);
         let read = decoder.texts("GetChildren2Response.children").and_then(|names| {
@@ -142,7 +134,7 @@ mod tests {
         assert_eq!(kinds(&witness).len(), 2);
     }
 
-    /// The stat names a set that was acknowledged: its value and no other is due, however well written.
+    /// If the stat belongs to an acknowledged set, the value must be that set's, not another valid one.
     #[test]
     fn the_value_of_an_acknowledged_set_is_that_set() {
         let values = Expectation::new(3, 1, 100);
