@@ -36,9 +36,6 @@ pub struct Invocation {
     pub run: RunArgs,
 }
 
-/// The name of [`Invocation`] in some tests.
-pub type CommandLine = Invocation;
-
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {

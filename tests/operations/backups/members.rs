@@ -2,7 +2,7 @@
 
 use super::{data_file, follow_advice, restored_count, run, shell, write};
 use clap::Parser;
-use loadgen::{args::CommandLine, measure::timeline::Second, output::report::Report, run::Watcher};
+use loadgen::{args::Invocation, measure::timeline::Second, output::report::Report, run::Watcher};
 use std::{
     collections::BTreeMap,
     fs,
@@ -108,7 +108,7 @@ fn backup_through_a_follower_under_load_has_every_earlier_write() {
     let cluster = Cluster::start(&[Kind::Zkfast; 3], with_admin_servers());
     let hosts = Vec::from_iter(cluster.addresses().iter().map(ToString::to_string)).join(",");
     let line = format!("loadgen --hosts {hosts} --writes {rate} -c 30 -d 120s --warmup 0s");
-    let settings = CommandLine::parse_from(line.split(' ')).run.settings().expect("settings");
+    let settings = Invocation::parse_from(line.split(' ')).run.settings().expect("settings");
     let (mut client, url) = (
         cluster.server(cluster.leader()).client(LONG_SESSION_MS),
         cluster.server(cluster.follower()).admin_url(),

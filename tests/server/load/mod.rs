@@ -7,7 +7,7 @@ mod secured;
 
 use clap::Parser;
 use loadgen::{
-    args::{Command, CommandLine},
+    args::{Command, Invocation},
     measure::timeline::Second,
     output::report::Report,
     run::{self, Watcher},
@@ -72,9 +72,9 @@ fn load_until(line: &str, server: &Server, wanted: u64) -> Report {
     run_until(&settings, successes(wanted)).expect("the run")
 }
 
-fn parse(line: &str, server: &Server) -> CommandLine {
+fn parse(line: &str, server: &Server) -> Invocation {
     let line = format!("loadgen {line} --hosts {} --seed 7", server.address);
-    CommandLine::try_parse_from(line.split(' ')).expect("a valid command line")
+    Invocation::try_parse_from(line.split(' ')).expect("a valid command line")
 }
 
 fn load(line: &str, server: &Server, watcher: &mut dyn Watcher) -> Report {

@@ -2,7 +2,7 @@
 
 use super::{ALL, run_until, successes};
 use clap::Parser;
-use loadgen::{args::CommandLine, output::report::Report};
+use loadgen::{args::Invocation, output::report::Report};
 use std::path::Path;
 use support::{
     Kind, Server, Settings,
@@ -16,7 +16,7 @@ fn load(home: &Path, port: u16, line: &str) -> Result<Report, String> {
         "loadgen --hosts 127.0.0.1:{port} --closed --verify -c 4 --znodes 8 -d 30s --seed 7 --warmup 0s {line}"
     );
     let line = line.replace("HERE", &home.display().to_string());
-    let arguments = CommandLine::try_parse_from(line.split_whitespace()).expect("a valid command line").run;
+    let arguments = Invocation::try_parse_from(line.split_whitespace()).expect("a valid command line").run;
     let settings = arguments.settings().map_err(|error| format!("{error:#}"))?;
     let report = run_until(&settings, successes(100))?;
     assert!(
