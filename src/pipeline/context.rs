@@ -28,8 +28,9 @@ pub(super) struct TurnContext {
     /// The wall clock at the start of this turn, milliseconds since 1970.
     pub(super) wall_ms: i64,
     pub(super) registry: Arc<MetricsRegistry>,
-    is_member: bool,
-    leader_serves: bool,
+    pub(super) is_member: bool,
+    /// `leaderServes`.
+    pub(super) leader_serves: bool,
 }
 
 impl TurnContext {
@@ -80,15 +81,6 @@ impl TurnContext {
     pub(super) fn spare_bytes(&self) -> usize {
         let limit_bytes = self.budget.limit_bytes().unwrap_or(0);
         (limit_bytes.saturating_sub(self.memory.taken_bytes()) / 2) as usize
-    }
-
-    pub(super) const fn is_member(&self) -> bool {
-        self.is_member
-    }
-
-    /// `leaderServes`.
-    pub(super) const fn leader_serves(&self) -> bool {
-        self.leader_serves
     }
 
     pub(super) fn set_serving(&self, is_serving: bool) {

@@ -11,7 +11,7 @@ use crate::{
         fatal::{end_process, or_end},
         options::LogDisk,
         owners::Owners,
-        peers::{Departure, Interception, Peers, ReceivedSnapshot, back_off, free_tree, publish_lease},
+        peers::{Departure, Interception, Peers, ReceivedSnapshot, back_off, free_tree, note_vote, publish_lease},
         roles::ServingRole,
         sessions::served_clients::send_readers,
         store::{
@@ -25,7 +25,7 @@ use std::time::Duration;
 use zkfast_storage::rebuild::Rebuild;
 use zkfast_tree::TreeConfig;
 use zkfast_wire::quorum::{Batch, BatchedRequest, Proposals};
-use zkfast_zab::{Effect, EndReason, Event, Hint, IntegrityEvent, LinkId, Role, Service};
+use zkfast_zab::{Effect, EndReason, Event, Hint, IntegrityEvent, LinkId, Membership, Role, Service};
 
 /// How long a heartbeat is put off while a client core has touches that did not fit into its lane, milliseconds.
 const HEARTBEAT_RETRY_MS: u64 = 5;
@@ -65,7 +65,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Applies the deferred commits.
     pub(in crate::pipeline) fn apply_committed(&mut self) {
-        if let Some(through) = self.owners.store.replication.take_commit() {
+        if let Some(through) = self.owners.store.replication.deferred_commit.take() {
             self.role.commit(&mut self.owners, through);
         }
     }
@@ -73,9 +73,7 @@ impl<F: LogDisk> Pipeline<F> {
     fn deliver(&mut self, event: Event) {
         match &event {
             Event::Down { link } => self.forget_link(*link),
-            Event::Notification { from, notification } => {
-                self.with_peers(|peers, _, _| peers.note_vote(*from, notification));
-            }
+            Event::Notification { from, notification } => note_vote(&self.owners.context, *from, notification),
             _ => {}
         }
         self.owners.store.replication.deliver(&self.owners.context, event);
@@ -143,7 +141,7 @@ impl<F: LogDisk> Pipeline<F> {
             // The log and the tree. A standalone server has no other effects.
             (Effect::Append { zxid, record }, _) => self.append(Proposals::single(zxid, record)),
             (Effect::Commit { through }, _) if role.is_established() => {
-                store.replication.defer_commit(through)
+                store.replication.deferred_commit = Some(through)
             }
             (Effect::Commit { through } | Effect::Replay { through }, _) => role.replay(owners, through),
             (Effect::Truncate { zxid }, Some(peers)) => {
@@ -164,7 +162,8 @@ impl<F: LogDisk> Pipeline<F> {
                 peers.links.flush();
                 let begun_ms = context.clock.now_ms();
                 peers.carry_out(owners, effect);
-                schedule.note_epoch_write(owners.context.clock.now_ms() - begun_ms);
+                // The wait for an epoch file is not reported as a pause.
+                schedule.meter.skip(owners.context.clock.now_ms() - begun_ms);
             }
             (Effect::Serve { service, epoch }, Some(peers)) => {
                 // A client that is served must find the role in the status.
@@ -202,7 +201,7 @@ impl<F: LogDisk> Pipeline<F> {
                 }
             }
             (Effect::RevalidateAsked { link, session, timeout_ms }, Some(peers)) => {
-                peers.count_revalidation();
+                peers.metrics.revalidations += 1;
                 let valid = match role {
                     ServingRole::Leader(leader) => leader.with(owners).revalidate(link, session, timeout_ms),
                     ServingRole::Learner(learner) => {
@@ -225,8 +224,7 @@ impl<F: LogDisk> Pipeline<F> {
             }
 
             (Effect::StoreMembers(stored), peers) => {
-                let is_dynamic =
-                    store.replication.node().membership().is_some_and(|members| members.is_dynamic());
+                let is_dynamic = store.replication.node().membership().is_some_and(Membership::is_dynamic);
                 store.reconfig.store(&context.options.dirs.snapshots, &stored, is_dynamic);
                 if let Some(peers) = peers {
                     peers.publish_status(owners, role);
@@ -270,7 +268,7 @@ impl<F: LogDisk> Pipeline<F> {
             self.step(Event::LongWork { zxid: self.owners.store.state.last_ordered() });
         }
         self.with_peers(|peers, owners, role| {
-            if peers.is_status_stale() {
+            if peers.metrics.is_stale {
                 peers.publish_status(owners, role);
             }
             peers.links.flush();
@@ -353,7 +351,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// Delivers a tick to `zab` if one is due, and runs the periodic checks.
     fn tick_node(&mut self) {
         let now_ms = self.owners.context.clock.now_ms();
-        if !self.with_peers(|peers, _, _| peers.is_tick_due(now_ms)) {
+        if !self.with_peers(|peers, _, _| now_ms >= peers.next_tick_ms) {
             return;
         }
         self.with_peers(|peers, owners, _| peers.report_reading(&mut owners.store.replication));
@@ -361,14 +359,14 @@ impl<F: LogDisk> Pipeline<F> {
         self.step(Event::Tick);
         self.check_member();
         self.with_peers(|peers, owners, _| {
-            peers.set_next_tick(now_ms + owners.store.replication.node().tick_every_ms());
+            peers.next_tick_ms = now_ms + owners.store.replication.node().tick_every_ms();
         });
     }
 
     /// The periodic checks of a member.
     pub(super) fn check_member(&mut self) {
         if let Some(floor) = self.with_peers(|peers, owners, _| {
-            peers.history.newly_cheap_from(owners.store.state.snapshots().last_bytes())
+            peers.history.newly_cheap_from(owners.store.state.snapshots.last_bytes())
         }) {
             self.step(Event::Cheaper { floor });
         }
@@ -434,7 +432,7 @@ impl<F: LogDisk> Pipeline<F> {
         let Some(peers) = &mut self.peers else { return false };
         let Owners { log, clients, context, store } = &self.owners;
         let is_behind = log.backlog_bytes() > context.budget.unwritten_bytes()
-            || clients.fanout.is_lagging()
+            || clients.fanout.is_lagging
             || store.state.pause().is_some() && !peers.is_finishing_snapshot();
         // Also while it catches up, before it serves.
         if is_behind
@@ -583,7 +581,7 @@ impl<F: LogDisk> Pipeline<F> {
         if pending.is_some() {
             self.end_suspension("this server's data needs a repair");
         }
-        integrity.note_pending(pending);
+        integrity.note_pending(&self.owners.context, pending);
     }
 
     fn check_memory(&mut self, integrity: &mut Integrity) {
@@ -594,7 +592,7 @@ impl<F: LogDisk> Pipeline<F> {
                 self.hand_over();
             }
             Some(MemoryAction::Rebuild) => {
-                let is_rebuilt = self.rebuild_tree(integrity.tree_config());
+                let is_rebuilt = self.rebuild_tree(&integrity.tree_config);
                 integrity.note_rebuild(is_rebuilt, self.owners.context.clock.now_ms());
             }
             Some(MemoryAction::Snapshot) => self.owners.store.state.take_snapshot(),
@@ -618,7 +616,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.role.send_batch(&mut self.owners);
         self.flush_links();
         let Owners { context, store, clients, .. } = &mut self.owners;
-        store.state.await_snapshot();
+        store.state.snapshots.await_threads();
         let rebuild = Rebuild::from_newest(&context.options.dirs, store.state.last_applied());
         let is_rebuilt = rebuild.is_ok();
         match rebuild {

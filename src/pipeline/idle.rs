@@ -18,13 +18,7 @@ pub(super) struct Idleness {
     appended: Zxid,
     appended_ms: u64,
     /// The end of the long sleep that follows the last turn.
-    wake_ms: Option<u64>,
-}
-
-impl Idleness {
-    pub(super) const fn wake_ms(&self) -> Option<u64> {
-        self.wake_ms
-    }
+    pub(super) wake_ms: Option<u64>,
 }
 
 impl<F: LogDisk> Pipeline<F> {
@@ -53,7 +47,7 @@ impl<F: LogDisk> Pipeline<F> {
         let Some(peers) = &self.peers else { return is_idle.then_some(now_ms + SLEEP_MS_MAX) };
         let node = self.owners.store.replication.node();
         let (quiet_until_ms, every_ms) = (node.quiet_until_ms(now_ms), node.tick_every_ms().max(1));
-        let mut tick_ms = peers.next_tick_ms();
+        let mut tick_ms = peers.next_tick_ms;
         while tick_ms < quiet_until_ms && tick_ms + every_ms <= now_ms + SLEEP_MS_MAX {
             tick_ms += every_ms;
         }
@@ -67,12 +61,12 @@ impl<F: LogDisk> Pipeline<F> {
         let Some(wake_ms) = self.idleness.wake_ms.take() else { return };
         let mut has_ticked = false;
         while let Some(peers) = &mut self.peers
-            && let tick_ms = peers.next_tick_ms()
+            && let tick_ms = peers.next_tick_ms
             && tick_ms < wake_ms
             && tick_ms <= now_ms
         {
             let replication = &mut self.owners.store.replication;
-            peers.set_next_tick(tick_ms + replication.node().tick_every_ms().max(1));
+            peers.next_tick_ms = tick_ms + replication.node().tick_every_ms().max(1);
             replication.tick_at(tick_ms);
             has_ticked = true;
             // An effect may lead to events with the present time.

@@ -93,7 +93,7 @@ impl<F: LogDisk> Pipeline<F> {
         owners.context.budget = budget;
         owners.store.admission.set_budget(budget);
         owners.store.memory.set_budget(budget);
-        owners.store.state.measure_memory_soon();
+        owners.store.state.reclaimer.measure_soon();
         owners.clients.fanout.keep_at_most(budget.old_version_bytes() as u64);
     }
 
@@ -113,7 +113,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Whether the log waits for its disk or its helper.
     pub fn is_writing(&self) -> bool {
-        self.owners.log.is_in_flight()
+        self.owners.log.txn_log().is_in_flight()
     }
 
     /// The tree, with all applied transactions.

@@ -1,7 +1,6 @@
 //! The pipeline's settings, its lanes, and the interface to its disk.
 
 use crate::{
-    metrics::MetricsRegistry,
     peers::{Links, PeerLinks},
     runtime::{
         audit::AuditSender,
@@ -92,25 +91,21 @@ pub struct MemberOptions {
     pub log_files: Vec<(Zxid, u64)>,
     /// How far the log was purged.
     pub purged: Arc<PurgeMark>,
-    /// Where the role is shown.
-    pub registry: Arc<MetricsRegistry>,
 }
 
 /// The shutdown flag. It is raised to stop the pipeline, or by a pipeline that has failed.
 #[derive(Debug, Default)]
-pub struct StopFlag {
-    wanted: AtomicBool,
-}
+pub struct StopFlag(AtomicBool);
 
 impl StopFlag {
     /// Makes the pipeline finish the requests in flight, stop the client cores and exit.
     pub(crate) fn raise(&self) {
-        self.wanted.store(true, Ordering::Release);
+        self.0.store(true, Ordering::Release);
     }
 
     /// Whether the server should stop.
     pub(crate) fn is_raised(&self) -> bool {
-        self.wanted.load(Ordering::Acquire)
+        self.0.load(Ordering::Acquire)
     }
 }
 
@@ -126,15 +121,9 @@ pub trait LogDisk: Flusher + Sized {
     }
 
     /// Ends the log, so that its files in `dirs` may be cut. [`reopen`](Self::reopen) comes next.
-    ///
-    /// # Errors
-    /// As [`TxnLog::shut`].
     fn shut(log: &mut TxnLog<Self>, dirs: &DataDirs) -> Result<(), LogFailure>;
 
     /// Opens the log again after `last`, after a cut or a snapshot; `wake` is the eventfd to which a finished write adds 1.
-    ///
-    /// # Errors
-    /// If the files cannot be opened: the process must end.
     fn reopen(log: &mut TxnLog<Self>, config: LogConfig, last: Zxid, wake: RawFd) -> Result<(), LogError>;
 }
 

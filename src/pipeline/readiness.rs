@@ -30,7 +30,7 @@ impl ReadinessWatch {
         }
         let obstacle = match role {
             ServingRole::Idle => Some(NOT_SERVING),
-            _ if stops || role.is_leader() && !context.leader_serves() => Some(NOT_SERVING),
+            _ if stops || role.is_leader() && !context.leader_serves => Some(NOT_SERVING),
             ServingRole::ReadOnly => Some("This server has no quorum, and serves only read-only clients"),
             _ if context.options.lease.is_stale(context.now_ms, context.options.tick_ms, STALL_MS) => {
                 Some("This server has no contact with a quorum")

@@ -101,9 +101,8 @@ impl<F: LogDisk> Pipeline<F> {
                 Replication::new(Node::member(config, recovered, clock.now_ms(), &mut effects)?, effects)
             }
         };
-        let integrity = setup.integrity.map(|IntegrityOptions { auto_repair, tree }| {
-            Box::new(Integrity::new(auto_repair, tree, Arc::clone(&context.registry)))
-        });
+        let integrity =
+            setup.integrity.map(|options| Box::new(Integrity::new(options.auto_repair, options.tree)));
         context.counters.write_pauses.set_names(Pause::NAMES);
         let mut this = Self {
             role: ServingRole::Idle,

@@ -28,6 +28,7 @@ use super::{
     options::{LogDisk, StopFlag},
     owners::Owners,
     pause::{Pause, PauseTimer},
+    peers::{storable, store_committed},
     replication::admission::{GROUPED_BODY_BYTES_MAX, list_bytes, work_of},
     roles::ServingRole,
 };
@@ -45,7 +46,7 @@ use std::time::{Duration, Instant};
 use zkfast_config::limits;
 use zkfast_mutation::Mutation;
 use zkfast_storage::LogFailure;
-use zkfast_tree::{Draft, Tree, prefetch_bytes};
+use zkfast_tree::{Tree, prefetch_bytes};
 use zkfast_wire::{OpCode, SessionId, Zxid};
 use zkfast_zab::{Event, ROLLOVER_MARGIN, SUSPENSION_MS_MAX};
 
@@ -89,7 +90,7 @@ pub(super) struct Schedule {
     /// This server was the leader, and hands over before it stops.
     hands_over: bool,
     expectation: Expectation,
-    meter: TurnMeter,
+    pub(super) meter: TurnMeter,
     pause_timer: PauseTimer,
     /// The session of the last write. The pipeline busy-polls only while a single client writes.
     last_writer: SessionId,
@@ -107,11 +108,6 @@ impl Schedule {
     pub(super) fn new(next_tick_ms: u64) -> Self {
         Self { next_tick_ms, ..Self::default() }
     }
-
-    /// The wait for an epoch file is not reported as a pause.
-    pub(super) fn note_epoch_write(&mut self, elapsed_ms: u64) {
-        self.meter.skip(elapsed_ms);
-    }
 }
 
 #[cold]
@@ -125,19 +121,14 @@ fn log_pause(gap_ms: u64, cpu_ms: u64) {
     );
 }
 
-fn draft_of(submission: &Submission) -> Option<&Draft> {
-    match submission {
-        Submission::Write(write) => write.draft.as_ref(),
-        _ => None,
-    }
-}
-
 /// Whether the group must end after this submission. A group is submitted whole, so it must fit into the log's
 /// reserve: short requests and one of the default `jute.maxbuffer`. Also, nothing may be admitted after the close of a
 /// large session, or after a reconfig that deposes the leader. A short Keeper write may have a long record.
 /// A setACL copies its znode's data.
 fn ends_group(submission: &Submission) -> bool {
-    matches!(submission, Submission::Write(write) if write.body.len() > GROUPED_BODY_BYTES_MAX || matches!(write.op, OpCode::CloseSession | OpCode::Reconfig | OpCode::KEEPER | OpCode::SetAcl))
+    let Submission::Write(write) = submission else { return false };
+    write.body.len() > GROUPED_BODY_BYTES_MAX
+        || matches!(write.op, OpCode::CloseSession | OpCode::Reconfig | OpCode::KEEPER | OpCode::SetAcl)
 }
 
 fn work_of_submission(tree: &Tree, submission: &Submission) -> usize {
@@ -236,7 +227,7 @@ impl<F: LogDisk> Pipeline<F> {
             peers.latency.note_durable(&self.owners, &self.role, zxid);
         }
         // The server may be killed before the next poll of its files.
-        self.files.needed_log.update(&mut self.owners.log, self.owners.store.state.snapshots().newest());
+        self.files.needed_log.update(&mut self.owners.log, self.owners.store.state.snapshots.newest());
         self.owners.context.note_milestone(Milestone::Durable, zxid);
         self.step(Event::Durable { epoch: self.owners.store.replication.node().epoch(), zxid });
         self.role.send_batch(&mut self.owners);
@@ -327,7 +318,7 @@ impl<F: LogDisk> Pipeline<F> {
             peers.publish_status(owners, role);
         }
         owners.store.state.publish_metrics();
-        if role.is_established() && owners.store.state.snapshots().is_due_again() {
+        if role.is_established() && owners.store.state.snapshots.is_due_again() {
             owners.store.state.take_snapshot();
         }
         owners.store.state.report_quota();
@@ -343,13 +334,13 @@ impl<F: LogDisk> Pipeline<F> {
     #[cold]
     fn watch_files(&mut self, now_ms: u64) {
         let Self { owners, role, files, .. } = self;
-        files.needed_log.set_only_voter(owners.store.replication.node().ensemble().is_only_voter());
+        files.needed_log.is_only_voter = owners.store.replication.node().ensemble().is_only_voter();
         files.poll(&mut owners.log, &mut owners.store.state, role.is_established(), now_ms);
         let node = owners.store.replication.node();
         let committed =
-            owners.store.state.snapshots().newest().unwrap_or(Zxid::ZERO).max(node.data().proven());
+            owners.store.state.snapshots.newest().unwrap_or(Zxid::ZERO).max(node.data().proven());
         let settled = committed.min(owners.store.state.last_applied()).min(owners.log.durable());
-        let floor = owners.log.files().deleted_through().min(settled);
+        let floor = owners.log.files().deleted_through.min(settled);
         if node.data().history_floor().is_some_and(|known| known < floor) {
             self.step(Event::Purged { floor });
         }
@@ -488,7 +479,10 @@ impl<F: LogDisk> Pipeline<F> {
         {
             self.schedule.expectation = Expectation::default();
         }
-        self.state().prefetch_drafts(group.iter().filter_map(|slot| draft_of(slot.as_ref()?)));
+        self.state().prefetch_drafts(group.iter().filter_map(|slot| match slot {
+            Some(Submission::Write(write)) => write.draft.as_ref(),
+            _ => None,
+        }));
         for slot in &mut group {
             if !self.role.submit_usual(&mut self.owners, core, slot, |link, request| {
                 self.peers.as_mut().expect("only a member has links").links.send_request(link, request);
@@ -585,7 +579,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// instead steps down, which causes an election.
     fn roll_over(&mut self) {
         let store = &mut self.owners.store;
-        let is_standalone = self.role.is_leader() && !self.owners.context.is_member();
+        let is_standalone = self.role.is_leader() && !self.owners.context.is_member;
         if is_standalone && store.replication.node().next_zxid().is_none() && store.state.pending_count() == 0
         {
             store.replication.begin_next_epoch();
@@ -597,7 +591,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// The pause for a client core or a helper that is stalled, if no more old versions can be kept for it.
     #[inline]
     fn stalled_reader(&self) -> Option<Pause> {
-        if self.owners.clients.fanout.awaits_core() {
+        if self.owners.clients.fanout.awaits_core {
             Some(Pause::StalledClientCore)
         } else {
             self.owners.store.state.awaits_helper().then_some(Pause::StalledHelper)
@@ -633,10 +627,10 @@ impl<F: LogDisk> Pipeline<F> {
     /// For how long the pipeline sleeps if nothing wakes it.
     pub fn sleep_limit(&self) -> Duration {
         let state = &self.owners.store.state;
-        if self.owners.clients.fanout.is_lagging()
+        if self.owners.clients.fanout.is_lagging
             || state.awaits_helper()
             || state.pause().is_some()
-            || state.credit() == Some(0)
+            || state.reclaimer.brake().credit() == Some(0)
         {
             return READER_POLL;
         }
@@ -644,10 +638,10 @@ impl<F: LogDisk> Pipeline<F> {
             let next_ms = at_ms.min(self.schedule.next_tick_ms);
             Duration::from_millis(next_ms.saturating_sub(self.owners.context.clock.now_ms()))
         };
-        match (&self.peers, self.idleness.wake_ms()) {
+        match (&self.peers, self.idleness.wake_ms) {
             (None, None) => SLEEP_MAX,
             (None, Some(wake_ms)) => until(wake_ms),
-            (Some(peers), None) => until(peers.next_deadline_ms().min(peers.next_tick_ms())).min(SLEEP_MAX),
+            (Some(peers), None) => until(peers.next_deadline_ms().min(peers.next_tick_ms)).min(SLEEP_MAX),
             (Some(peers), Some(wake_ms)) => until(peers.next_deadline_ms().min(wake_ms)),
         }
     }
@@ -746,9 +740,6 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Closes the log, and writes a snapshot so that the next start replays nothing. Called after the last
     /// answer.
-    ///
-    /// # Errors
-    /// As [`Pipeline::work`].
     pub fn finish(self) -> Result<(), LogFailure> {
         let Self { mut owners, role, peers, schedule, mut files, .. } = self;
         let node = owners.store.replication.node();
@@ -761,9 +752,8 @@ impl<F: LogDisk> Pipeline<F> {
         }
         owners.log.settle()?;
         // Only now, because a start takes a shorter log for damage. A standalone server may join an ensemble later.
-        if let committed @ Zxid(1..) = super::peers::storable(&owners.store.replication, owners.log.durable())
-        {
-            super::peers::store_committed(&owners.context.options.dirs.snapshots, committed);
+        if let committed @ Zxid(1..) = storable(&owners.store.replication, owners.log.durable()) {
+            store_committed(&owners.context.options.dirs.snapshots, committed);
         }
         files.check_now(&mut owners.log, &mut owners.store.state);
         if is_committed {

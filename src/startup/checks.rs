@@ -16,9 +16,6 @@ use zkfast_storage::DataDirs;
 
 /// Checks limits and both data directories; raises the soft limits on open files and locked memory.
 /// Logs the warnings of `zkfast check`.
-///
-/// # Errors
-/// The first check that fails.
 pub(crate) fn before_start(options: &ServeOptions) -> Result<(), StartError> {
     enough_files(raise_to_hard(Resource::Nofile), options.cores)?;
     raise_to_hard(Resource::Memlock);

@@ -6,9 +6,6 @@ use zkfast_config::StartError;
 use zkfast_tools::arguments::CommandLine;
 
 /// Runs the command that the command line names, or else the server.
-///
-/// # Errors
-/// Why the server did not start.
 pub fn run(line: &CommandLine) -> Result<ExitCode, StartError> {
     zkfast_tools::run(line, run_server)
 }

@@ -66,9 +66,6 @@ static LINES: OnceLock<Sender<Message>> = OnceLock::new();
 
 /// Starts the writing thread and takes all `log` lines of the process from here on. Call it once.
 /// Only a detached server rotates its file: any other file belongs to a supervisor or a user.
-///
-/// # Errors
-/// If the thread cannot be spawned, or a logger is already installed.
 pub(super) fn start(my_id: Option<i64>, is_detached: bool) -> Result<(), StartError> {
     let failed =
         |error: &dyn std::fmt::Display| StartError::new(format!("cannot start logging: {error}"), "");

@@ -48,7 +48,7 @@ use zkfast_host::{
     check,
     launch::{detached, directories, lost_data, options::ServeOptions},
 };
-use zkfast_storage::{DataDirs, lock::DirectoryLock, purge::PurgeMark};
+use zkfast_storage::{DataDirs, lock::DirectoryLock, purge::PurgeMark, snapshot::SnapshotOptions};
 use zkfast_tls::{Credentials, quorum::security::LinkSecurity};
 
 /// The next step after a server has stopped.
@@ -82,7 +82,7 @@ pub(super) fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     let is_restored = std::env::var_os(admin::RESTORED).is_some();
     let mut server = RunningServer::start(options, started, is_restored, signals.stopper(), Some(&signals))?;
     let readiness = match server.cores.listening.take() {
-        Some(listening) if !options.detached => Readiness::report(&server.cores.registry, listening),
+        Some(listening) if !options.detached => Readiness::report(&server.cores.shared.registry, listening),
         listening => {
             detached::announce(options.detached, listening);
             Readiness::default()
@@ -153,8 +153,8 @@ impl RunningServer {
         )?;
 
         let backup = BackupOptions {
-            snapshot: data::paced_snapshot_options(&cfg.storage),
-            tree: data::tree_config(options, &None),
+            snapshot: SnapshotOptions { is_paced: true, ..directories::snapshot_options(&cfg.storage) },
+            tree: directories::tree_config(cfg, options.ensemble.is_some()),
             is_member: options.ensemble.is_some(),
             // The send fails only when the server is stopping anyway.
             begin_anew: Box::new(move |stopped| drop(stopper.send(StopCause::Restored(stopped)))),
@@ -162,7 +162,7 @@ impl RunningServer {
         let ports = Arc::clone(&cores.ports);
         let bound = move |is_secure| client_ports::bound_address(&ports.current(), is_secure);
         let parts = admin::ServerParts {
-            registry: Arc::clone(&cores.registry),
+            registry: Arc::clone(&cores.shared.registry),
             cores: cores.inboxes.clone(),
             client_addresses: Box::new(move || [false, true].map(&bound)),
             reloads: cores.shared.reloads.clone(),
@@ -173,13 +173,12 @@ impl RunningServer {
             is_embedded: signals.is_none(),
         };
         let admin = admin::serve_http(cfg, &dirs, parts);
-        let clients = Arc::clone(&cores.shared);
         let mut settings = Reloader {
             started: cfg.clone(),
             current: cfg.clone(),
             acceptor,
             dirs: dirs.clone(),
-            clients,
+            clients: Arc::clone(&cores.shared),
             purged,
             purging: None,
         };
@@ -213,7 +212,7 @@ impl RunningServer {
             StopCause::Host => log::info!("finishing the requests in flight, then stopping"),
             StopCause::Restored(_) => log::info!("finishing the requests in flight, then restarting"),
         }
-        self.cores.registry.set_serving(false);
+        self.cores.shared.registry.set_serving(false);
         if let Some(audit) = &self.audit {
             audit.stops();
         }
@@ -264,7 +263,6 @@ struct Cores {
     acceptor: Option<JoinHandle<()>>,
     ports: Arc<MovablePorts>,
     inboxes: Vec<(ClientInbox, Doorbell)>,
-    registry: Arc<MetricsRegistry>,
     shared: Arc<SharedCoreState>,
     session_log: Option<SessionLog>,
     handover: Arc<HandoverRequests>,
@@ -292,12 +290,11 @@ impl Cores {
         let cfg = &options.cfg;
         let (bell, bell_end) = doorbell().map_err(StartError::descriptors)?;
         let mut bell_end = Some(bell_end);
-        let mut data = data::open(options, dirs, &bell)?;
+        let mut data = data::open(options, dirs, &bell, purged)?;
         let recovered = format!("{} znodes, last zxid {}", data.tree.node_count(), data.tree.last_applied());
         let log_device = data.log.device().to_string();
         let gauges = Arc::clone(&data.log_config.gauges);
         let deferred_check = data.deferred_check.clone();
-        data.snapshots.purges = Some(Arc::clone(&purged));
 
         let count = wiring::client_core_count(options);
         let plain_port = client_ports::bound_address(&entrances, false).map_or(0, |address| address.port());
@@ -321,25 +318,12 @@ impl Cores {
         core_config.reporting.audit = audit.clone();
         core_config.reporting.stage_times = stage_times.clone();
         let handovers = Arc::default();
-        let wiring = Wiring {
-            options,
-            dirs,
-            registry,
-            shared,
-            handovers,
-            ports,
-            clock,
-            lease,
-            stage_times,
-            audit,
-            bell,
-            purged,
-        };
+        let wiring = Wiring { options, dirs, shared, handovers, ports, clock, lease, stage_times, audit, bell };
         let mut clients = wiring.client_cores(&core_config, &mut data.tree, &mut bell_end)?;
         let (on_listening, listening) = mpsc::channel();
         let security = authentication.between_servers;
         let pipeline = wiring.pipeline(data, clients.lanes, security, bell_end.as_ref(), on_listening)?;
-        let Wiring { registry, shared, handovers: handover, ports, bell, .. } = wiring;
+        let Wiring { shared, handovers: handover, ports, bell, .. } = wiring;
         if let Some(signals) = signals {
             signals.show(StatePage {
                 registry: Arc::clone(&registry),
@@ -384,7 +368,6 @@ impl Cores {
             acceptor,
             ports,
             inboxes,
-            registry,
             shared,
             session_log: Some(session_log),
             handover,

@@ -69,9 +69,6 @@ pub(crate) struct SignalWatch {
 
 impl SignalWatch {
     /// Installs the handlers and spawns the signal thread.
-    ///
-    /// # Errors
-    /// The kernel has no descriptors or no thread left.
     pub(crate) fn start() -> io::Result<Self> {
         let mut signals = Signals::new(HANDLED)?;
         let (handle, is_stop_requested) = (signals.handle(), Arc::default());
@@ -79,7 +76,7 @@ impl SignalWatch {
         let signalled = stop.clone();
         let page = Arc::new(OnceLock::<StatePage>::new());
         let audit = Arc::new(OnceLock::<AuditSender>::new());
-        let theirs = (Arc::clone(&page), Arc::clone(&audit));
+        let (shown_page, audit_log) = (Arc::clone(&page), Arc::clone(&audit));
         let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
         for signal in [SIGTERM, SIGINT].into_iter().chain(has_terminal.then_some(SIGHUP)) {
             signal_hook::flag::register(signal, Arc::clone(&is_stop_requested))?;
@@ -90,11 +87,11 @@ impl SignalWatch {
             for signal in signals.forever() {
                 match signal {
                     SIGQUIT => {
-                        logger::log_requested(&theirs.0.get().map_or_else(StatePage::of_start, StatePage::render))
+                        logger::log_requested(&shown_page.get().map_or_else(StatePage::of_start, StatePage::render))
                     }
                     SIGHUP if !has_terminal => {
                         logger::reopen();
-                        if theirs.1.get().is_some_and(|audit| !audit.order(AuditOrder::Reopen)) {
+                        if audit_log.get().is_some_and(|audit| !audit.order(AuditOrder::Reopen)) {
                             log::error!("the audit log is blocked and was not reopened: still logging to its old file. Check its disk");
                         }
                     }

@@ -10,7 +10,7 @@ pub(in crate::pipeline) struct LogFiles {
     pub(in crate::pipeline) spans: Vec<(Zxid, Zxid)>,
     /// The newest file was deleted and is not in `spans`. Records may still go there.
     pub(in crate::pipeline) is_newest_deleted: bool,
-    /// The last transaction of the newest deleted file.
+    /// The last transaction of the newest deleted file. The files no longer have the history up to it.
     pub(in crate::pipeline) deleted_through: Zxid,
 }
 
@@ -49,10 +49,5 @@ impl LogFiles {
 
     pub(in crate::pipeline) fn count_after(&self, zxid: Zxid) -> usize {
         self.spans.iter().rev().take_while(|(_, last)| *last > zxid).count()
-    }
-
-    /// History through this transaction cannot be read from the files any more.
-    pub(in crate::pipeline) const fn deleted_through(&self) -> Zxid {
-        self.deleted_through
     }
 }

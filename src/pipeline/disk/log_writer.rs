@@ -90,16 +90,15 @@ impl<F: LogDisk> LogWriter<F> {
         flush_warning_ms: u32,
         counters: Arc<PipelineCounters>,
     ) -> Self {
-        let (backlog, reserve) = (VecDeque::new(), ReserveWatch::default());
         // Recovery has just read this directory. Should the listing fail, only this run's files are watched.
         let (mut files, older) = (LogFiles::default(), F::list_logs(&dirs).unwrap_or_default());
         let start = |first: Zxid| LogStart { first, previous: Zxid(first.0.saturating_sub(1)) };
         files.extend(older.into_iter().map(start), log.appended());
         Self {
             log,
-            backlog,
+            backlog: VecDeque::new(),
             backlog_bytes: 0,
-            reserve,
+            reserve: ReserveWatch::default(),
             is_quorum_full: false,
             are_files_lost: false,
             only_copies: OnlyCopies::of(&dirs),
@@ -128,13 +127,9 @@ impl<F: LogDisk> LogWriter<F> {
 
     /// Appends as much of the backlog as fits now.
     pub(in crate::pipeline) fn append_backlog(&mut self) {
-        while let Some((zxid, record)) = self.backlog.front() {
-            if !self.log.room(record.len()) {
-                return;
-            }
-            self.log.append(*zxid, record);
+        while let Some((zxid, record)) = self.backlog.pop_front_if(|(_, record)| self.log.room(record.len())) {
+            self.log.append(zxid, &record);
             self.backlog_bytes -= record.len();
-            self.backlog.pop_front();
         }
     }
 
@@ -201,12 +196,9 @@ impl<F: LogDisk> LogWriter<F> {
         &mut self.files
     }
 
-    pub(in crate::pipeline) fn let_files_grow_to(&self, bytes: u64) {
-        self.log.let_files_grow_to(bytes);
-    }
-
-    pub(in crate::pipeline) fn keep_free(&self, bytes: std::ops::Range<u64>) {
-        self.log.keep_free(bytes);
+    /// The log without the backlog. Only this type appends to it.
+    pub(in crate::pipeline) const fn txn_log(&self) -> &TxnLog<F> {
+        &self.log
     }
 
     pub(in crate::pipeline) fn left_on_full_disk(&self) -> Option<u64> {
@@ -216,14 +208,6 @@ impl<F: LogDisk> LogWriter<F> {
 
     pub(in crate::pipeline) fn limit_new_files(&mut self, count: usize) {
         self.log.limit_new_files(count);
-    }
-
-    pub(in crate::pipeline) fn spare_bytes(&self) -> u64 {
-        self.log.spare_bytes()
-    }
-
-    pub(in crate::pipeline) fn has_size_limit(&self) -> bool {
-        self.log.has_size_limit()
     }
 
     /// The last record in the log's buffer or on its disk.
@@ -239,16 +223,6 @@ impl<F: LogDisk> LogWriter<F> {
         !self.log.is_busy() && self.backlog.is_empty()
     }
 
-    /// Whether the log waits for its disk or its helper.
-    pub(in crate::pipeline) fn is_in_flight(&self) -> bool {
-        self.log.is_in_flight()
-    }
-
-    /// Bytes in the buffer that no flush covers yet.
-    pub(in crate::pipeline) fn buffered_bytes(&self) -> u64 {
-        self.log.pending_bytes()
-    }
-
     pub(in crate::pipeline) fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
     }
@@ -261,7 +235,7 @@ impl<F: LogDisk> LogWriter<F> {
     #[inline]
     pub(in crate::pipeline) fn pause(&self, context: &TurnContext) -> Option<Pause> {
         if self.has_backlog()
-            && (!context.is_member() || self.backlog_bytes > context.budget.unwritten_bytes())
+            && (!context.is_member || self.backlog_bytes > context.budget.unwritten_bytes())
         {
             Some(self.disk_pause())
         } else {

@@ -20,7 +20,7 @@ pub(in crate::pipeline) struct NeededLog {
     dirs: DataDirs,
     worker: Worker,
     /// A member with other voters detects a lost log by `committedZxid`, and is refilled.
-    is_only_voter: bool,
+    pub(in crate::pipeline) is_only_voter: bool,
     stored: Zxid,
     writer: Option<WorkerTask>,
 }
@@ -29,10 +29,6 @@ impl NeededLog {
     pub(in crate::pipeline) fn new(dirs: DataDirs, tasks: BackgroundTasks, is_only_voter: bool) -> Self {
         let stored = needed_log::read(&dirs.snapshots);
         Self { dirs, worker: Worker::new("needed-log", tasks), is_only_voter, stored, writer: None }
-    }
-
-    pub(in crate::pipeline) const fn set_only_voter(&mut self, is_only_voter: bool) {
-        self.is_only_voter = is_only_voter;
     }
 
     /// Starts a write if the value has changed, unless the last write is unfinished.

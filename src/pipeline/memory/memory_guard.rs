@@ -46,8 +46,8 @@ pub(in crate::pipeline) struct MemoryGuard {
     say: Say,
     budget: MemoryBudget,
     own: MemoryReport,
-    voters: VoterReports,
-    limits: QuorumLimits,
+    pub(in crate::pipeline) voters: VoterReports,
+    pub(in crate::pipeline) limits: QuorumLimits,
     is_full: bool,
     /// The state that the log and the metric show. It ends a 32nd below the limit, so that it does not flap.
     is_reported_full: bool,
@@ -106,10 +106,6 @@ impl MemoryGuard {
         self.own.lowered = (granted < self.budget.tree_bytes()).then_some(granted);
         self.own.credit = credit;
         self.voters.note(self.me, self.own, sums, now_ms);
-    }
-
-    pub(in crate::pipeline) const fn voters(&mut self) -> &mut VoterReports {
-        &mut self.voters
     }
 
     /// The report for this server's leader.
@@ -184,10 +180,6 @@ impl MemoryGuard {
         let facts = self.facts.read(self.budget);
         let granted = grant(&facts);
         facts.tree >= granted.tree && facts.clients.watches as u64 > granted.watches
-    }
-
-    pub(in crate::pipeline) const fn limits(&self) -> &QuorumLimits {
-        &self.limits
     }
 
     /// Whether any write may be refused now.

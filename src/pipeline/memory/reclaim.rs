@@ -87,7 +87,7 @@ pub(in crate::pipeline) struct Reclaimer {
     /// Set while the free memory of the tree's heap goes back to the kernel, some in each turn.
     releasing: Option<Release>,
     compactor: Compactor,
-    gauge: MemoryGauge,
+    pub(in crate::pipeline) gauge: MemoryGauge,
     readers: PinnedReaders,
 }
 
@@ -111,10 +111,6 @@ impl Reclaimer {
     /// Whether writes must wait for compaction, or for a reader to end.
     pub(in crate::pipeline) fn is_behind(&self) -> bool {
         self.compactor.is_behind() || self.brake().is_overrun()
-    }
-
-    pub(in crate::pipeline) const fn gauge(&self) -> &MemoryGauge {
-        &self.gauge
     }
 
     pub(in crate::pipeline) const fn brake(&self) -> &Brake {
@@ -161,7 +157,7 @@ impl Reclaimer {
         let live = tree.memory_bytes();
         let memory = TreeMemory { live, retained: usage.tree.saturating_sub(live), gaps: usage.free };
         let size =
-            self.gauge.record(&context.memory, (budget, context.is_member()), usage.process, memory, now_ms);
+            self.gauge.record(&context.memory, (budget, context.is_member), usage.process, memory, now_ms);
 
         let is_quiet = !self.compactor.is_running() && std::mem::take(&mut self.has_become_quiet);
         let usage = Usage { reserved: size.reserved_bytes, ..usage };

@@ -11,27 +11,19 @@ const CATCH_UP_FLUSH_MS: u64 = 3;
 const CATCH_UP_FLUSH_BYTES: u64 = 256 << 10;
 
 /// When a member writes its log, milliseconds of the server's clock.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::pipeline) struct Batching {
     /// The last write.
     flushed_ms: u64,
     /// The deadline for writing the buffered records.
-    flush_at_ms: u64,
+    pub(super) flush_at_ms: Option<u64>,
 }
 
 impl Batching {
-    pub(super) const fn new() -> Self {
-        Self { flushed_ms: 0, flush_at_ms: u64::MAX }
-    }
-
-    pub(super) const fn flush_at_ms(&self) -> u64 {
-        self.flush_at_ms
-    }
-
     /// Whether the records of the turn are written now.
     pub(in crate::pipeline) fn is_flush_due<F: LogDisk>(&mut self, owners: &Owners<F>) -> bool {
         let Owners { context, log, store, .. } = owners;
-        let (now_ms, buffered) = (context.clock.now_ms(), log.buffered_bytes());
+        let (now_ms, buffered) = (context.clock.now_ms(), log.txn_log().pending_bytes());
         let catches_up = matches!(
             store.replication.node().role(),
             Role::Following { active: false, .. } | Role::Observing { active: false, .. }
@@ -39,10 +31,10 @@ impl Batching {
         let at_ms = self.flushed_ms + CATCH_UP_FLUSH_MS;
         if catches_up && (1..CATCH_UP_FLUSH_BYTES).contains(&buffered) && !log.has_backlog() && now_ms < at_ms
         {
-            self.flush_at_ms = at_ms;
+            self.flush_at_ms = Some(at_ms);
             return false;
         }
-        self.flush_at_ms = u64::MAX;
+        self.flush_at_ms = None;
         if buffered > 0 {
             self.flushed_ms = now_ms;
         }

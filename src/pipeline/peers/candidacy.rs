@@ -12,16 +12,9 @@ use crate::{
     peers::PeerLinks,
     pipeline::{options::LogDisk, owners::Owners},
 };
-use std::collections::BTreeMap;
 use zkfast_config::limits;
 use zkfast_wire::{Notification, ServerId, Zxid, vote::ServerState};
 use zkfast_zab::Role;
-
-/// The newest notification for each server, where that is a vote which waits for the disk.
-#[derive(Default)]
-pub(super) struct Candidacy {
-    withheld: BTreeMap<ServerId, Notification>,
-}
 
 impl<L: PeerLinks> Peers<L> {
     /// Sends another server this one's vote, now or after the flush.
@@ -31,7 +24,7 @@ impl<L: PeerLinks> Peers<L> {
         to: ServerId,
         notification: Notification,
     ) {
-        let withheld = &mut self.candidacy.withheld;
+        let withheld = &mut self.withheld_votes;
         let stands = notification.state == ServerState::Looking
             && notification.leader == self.options.config.server
             && notification.zxid > Zxid::ZERO;
@@ -45,7 +38,7 @@ impl<L: PeerLinks> Peers<L> {
 
     /// Sends the withheld votes once the log is durable, or drops them if the election is over. Called once a turn.
     pub(in crate::pipeline) fn release_votes<F: LogDisk>(&mut self, owners: &Owners<F>) {
-        let withheld = &mut self.candidacy.withheld;
+        let withheld = &mut self.withheld_votes;
         if withheld.is_empty() {
             return;
         }

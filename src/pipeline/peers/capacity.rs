@@ -37,7 +37,7 @@ use zkfast_zab::{Event, Hint, LinkId};
 #[derive(Default)]
 pub(super) struct Capacity {
     /// The end of this follower's excuse. One that it gets while it catches up lasts until it serves.
-    excused_until_ms: u64,
+    pub(super) excused_until_ms: u64,
     /// Why this voter has left.
     shortage: Option<MemoryShortage>,
     /// The last applied transaction at the last measurement.
@@ -48,7 +48,7 @@ pub(super) struct Capacity {
     overrun_ms: Option<u64>,
     is_warned: bool,
     /// On a leader: the two sizes in each learner's [`PeerExtension::TreeLimit`].
-    tree_limits: BTreeMap<LinkId, (u64, u64)>,
+    pub(super) tree_limits: BTreeMap<LinkId, (u64, u64)>,
     /// On a leader: the voters that were last excused, and when that must be repeated.
     notified: (Vec<ServerId>, u64),
 }
@@ -85,17 +85,6 @@ pub(super) fn installed_bytes_max(context: &TurnContext, replication: &Replicati
     }
 }
 
-impl Capacity {
-    pub(super) fn forget_link(&mut self, link: LinkId) {
-        self.tree_limits.remove(&link);
-    }
-
-    /// An excuse is valid for one role, or for one catch-up.
-    pub(super) const fn end_excuse(&mut self) {
-        self.excused_until_ms = 0;
-    }
-}
-
 impl<L: PeerLinks> Peers<L> {
     /// Follows each measurement of the memory. Returns how this server must leave now, if it must.
     #[cold]
@@ -109,7 +98,7 @@ impl<L: PeerLinks> Peers<L> {
         let is_voter = votes(&store.replication, me);
         let can_others_serve = store.replication.node().ensemble().are_others_a_quorum();
         let is_excused = match role.is_leader() {
-            true => store.memory.limits().excused.contains(&me),
+            true => store.memory.limits.excused.contains(&me),
             false => !is_voter || context.now_ms < self.capacity.excused_until_ms && can_others_serve,
         };
         store.memory.publish_state(!role.is_leader() && (is_excused || self.has_left()));
@@ -122,22 +111,22 @@ impl<L: PeerLinks> Peers<L> {
             store.replication.hint(context, Hint::ShortOfMemory(is_voter && is_excused));
         }
         if self.is_finishing_snapshot() {
-            if state.credit().is_some() {
+            if state.reclaimer.brake().credit().is_some() {
                 store.replication.hint(context, Hint::StayOut);
             } else {
-                self.set_shortage(None);
+                self.set_shortage(context, None);
                 store.replication.hint(context, Hint::EndPause);
             }
             return None;
         }
 
         let (tree_bytes, bytes_max) = (state.tree().memory_bytes(), context.budget.observed_tree_bytes());
-        let is_too_large = tree_bytes >= bytes_max || state.gauge().is_exhausted();
+        let is_too_large = tree_bytes >= bytes_max || state.reclaimer.gauge.is_exhausted();
         // A tree that neither serves nor changes can stay until a snapshot replaces it.
         let has_changed = self.capacity.applied.replace(state.last_applied()) != Some(state.last_applied());
         self.warn_observer(context, is_voter, tree_bytes);
-        let newest = Some(state.snapshots().newest());
-        let overrun_ms = state.is_overrun().then(|| self.capacity.overrun_ms.unwrap_or(context.now_ms));
+        let newest = Some(state.snapshots.newest());
+        let overrun_ms = state.reclaimer.brake().is_overrun().then(|| self.capacity.overrun_ms.unwrap_or(context.now_ms));
         self.capacity.overrun_ms = overrun_ms;
         // An overrun follower reads no packet, so an excuse may be waiting in its socket.
         let may_be_excused = overrun_ms.is_some_and(|since_ms| context.now_ms >= since_ms + VALID_MS)
@@ -146,7 +135,7 @@ impl<L: PeerLinks> Peers<L> {
             && self.capacity.cancelled_after != newest;
         let is_unbraked =
             is_excused || may_be_excused || store.replication.node().upstream().is_credit_ignored();
-        let shortage = if state.is_overrun() && is_unbraked {
+        let shortage = if state.reclaimer.brake().is_overrun() && is_unbraked {
             let is_repeated = std::mem::replace(&mut self.capacity.cancelled_after, newest) == newest;
             if !(is_repeated && is_excused && is_voter) {
                 readers::cancel_overrun_readers(state.tree());
@@ -161,7 +150,7 @@ impl<L: PeerLinks> Peers<L> {
         if role.is_leader() && self.has_left() {
             return None;
         }
-        self.note_departure(is_voter, shortage, tree_bytes);
+        self.note_departure(context, is_voter, shortage, tree_bytes);
         Some(match shortage {
             _ if role.is_leader() => Departure::HandOver,
             MemoryShortage::Snapshot => Departure::Leave,
@@ -182,7 +171,7 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    fn note_departure(&mut self, is_voter: bool, shortage: MemoryShortage, tree_bytes: u64) {
+    fn note_departure(&mut self, context: &TurnContext, is_voter: bool, shortage: MemoryShortage, tree_bytes: u64) {
         let stops = if is_voter { "this voter stops serving" } else { "this observer stops serving" };
         match shortage {
             _ if self.capacity.shortage == Some(shortage) => {}
@@ -196,12 +185,12 @@ impl<L: PeerLinks> Peers<L> {
                  No data is lost, and the other servers go on. Check the disk of dataDir, or raise the memory limit"
             ),
         }
-        self.set_shortage(is_voter.then_some(shortage));
+        self.set_shortage(context, is_voter.then_some(shortage));
     }
 
-    pub(super) fn set_shortage(&mut self, shortage: Option<MemoryShortage>) {
+    pub(super) fn set_shortage(&mut self, context: &TurnContext, shortage: Option<MemoryShortage>) {
         self.capacity.shortage = shortage;
-        self.options.registry.set_memory_shortage(shortage);
+        context.registry.set_memory_shortage(shortage);
     }
 
     pub(in crate::pipeline) const fn has_left(&self) -> bool {
@@ -240,7 +229,7 @@ impl<L: PeerLinks> Peers<L> {
     /// On a leader, once a turn.
     #[inline]
     pub(in crate::pipeline) fn send_excuses<F: LogDisk>(&mut self, owners: &Owners<F>) {
-        let (excused, now_ms) = (&owners.store.memory.limits().excused, owners.context.now_ms);
+        let (excused, now_ms) = (&owners.store.memory.limits.excused, owners.context.now_ms);
         let (notified, due_ms) = &self.capacity.notified;
         if excused.is_empty() || excused == notified && now_ms < *due_ms {
             return;
@@ -299,7 +288,7 @@ impl<L: PeerLinks> Peers<L> {
                     if store.replication.node().upstream().link() == Some(link) =>
                 {
                     if !self.is_finishing_snapshot() {
-                        self.note_departure(true, MemoryShortage::Tree, tree_bytes);
+                        self.note_departure(context, true, MemoryShortage::Tree, tree_bytes);
                     }
                     return Interception::Dismissed;
                 }
@@ -314,7 +303,7 @@ impl<L: PeerLinks> Peers<L> {
                 if self.is_finishing_snapshot() =>
             {
                 readers::cancel_overrun_readers(store.state.tree());
-                self.set_shortage(None);
+                self.set_shortage(context, None);
                 return Interception::None;
             }
             _ => return Interception::None,
@@ -335,7 +324,7 @@ impl<L: PeerLinks> Peers<L> {
             return Interception::None;
         };
         owners.store.judge_memory(&owners.context, role.is_leader(), self.links.server_at(link));
-        let (limits, tree_bytes) = (owners.store.memory.limits(), owners.store.state.tree().memory_bytes());
+        let (limits, tree_bytes) = (&owners.store.memory.limits, owners.store.state.tree().memory_bytes());
         let is_outvoted = limits.quorum_share.is_some_and(|share| accepted < share.min(tree_bytes));
         if is_outvoted || loadable < tree_bytes {
             self.links.send(link, &PeerExtension::Dismissed(tree_bytes).packet());
@@ -353,7 +342,7 @@ impl<L: PeerLinks> Peers<L> {
             return;
         }
         owners.store.judge_memory(&owners.context, true, self.links.server_at(link));
-        let limits = owners.store.memory.limits();
+        let limits = &owners.store.memory.limits;
         if limits.has_room || limits.quorum_share.is_some_and(|share| accepted < share) {
             self.links.send(link, &PeerExtension::Excused.packet());
         }

@@ -27,7 +27,7 @@ const BLOCKED_MS_MAX: u64 = 1000;
 const LEARNER_BLOCKED_MS_MAX: u64 = 4000;
 
 /// Times the oldest unfinished write to one disk.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct WriteTimer<T> {
     /// What identifies that write, and for how long this server has been running since it was first seen.
     waiting: Option<(T, u64)>,
@@ -35,10 +35,6 @@ struct WriteTimer<T> {
 }
 
 impl<T: PartialEq> WriteTimer<T> {
-    const fn new() -> Self {
-        Self { waiting: None, hangs: false }
-    }
-
     fn waited_ms(&self) -> u64 {
         self.waiting.as_ref().map_or(0, |(_, waited_ms)| *waited_ms)
     }
@@ -56,7 +52,7 @@ impl<T: PartialEq> WriteTimer<T> {
 }
 
 /// All times are milliseconds of the server's clock.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct DiskWatch {
     sync_ms: u64,
     init_ms: u64,
@@ -73,11 +69,7 @@ impl DiskWatch {
         Self {
             sync_ms: keys.tick_ms * keys.sync_limit_ticks,
             init_ms: keys.tick_ms * keys.init_limit_ticks,
-            checked_ms: 0,
-            log: WriteTimer::new(),
-            data: WriteTimer::new(),
-            state: DiskState::Working,
-            fault: None,
+            ..Self::default()
         }
     }
 
@@ -137,7 +129,7 @@ impl<L: PeerLinks> Peers<L> {
             store.replication.queue(Event::Disk(state));
         }
         if std::mem::replace(&mut watch.fault, fault) != fault {
-            self.options.registry.set_disk_fault(fault);
+            context.registry.set_disk_fault(fault);
             log_fault(context, fault);
         }
         log.set_quorum_full(store.replication.node().leader().lacks_quorum_with_space());
@@ -177,7 +169,7 @@ mod tests {
     /// Danger: a disk that is slow, and gets on, is taken for one that hangs.
     #[test]
     fn disk_stall_time_resets_on_progress() {
-        let mut timer = WriteTimer::new();
+        let mut timer = WriteTimer::default();
         for (durable, elapsed_ms, expected) in [
             (Some(5), 100, (0, false)),
             (Some(5), 700, (700, false)),

@@ -38,9 +38,9 @@ impl<L: PeerLinks> Peers<L> {
         let has_ended = |shortage: &mut SpaceShortage| {
             let enough_bytes = shortage.free_bytes + shortage.free_bytes / 8 + FREED_BYTES_MIN;
             context.now_ms >= shortage.measured_ms
-                && self.options.registry.data_free_bytes() >= Some(enough_bytes)
+                && context.registry.data_free_bytes() >= Some(enough_bytes)
         };
-        if self.shortage.take_if(has_ended).is_some() {
+        if self.space_shortage.take_if(has_ended).is_some() {
             log::info!(
                 "dataDir has more free space, so this server tries again to replicate from the leader"
             );

@@ -1,9 +1,6 @@
 //! Keeps a member's health on disk, and tells the operator for whom an election waits. `zab` owns the health itself.
 
-use crate::{
-    metrics::MetricsRegistry,
-    pipeline::{context::TurnContext, replication::Replication},
-};
+use crate::pipeline::{context::TurnContext, replication::Replication};
 use std::{io, path::Path};
 use zkfast_storage::member_state;
 use zkfast_wire::ServerId;
@@ -60,7 +57,6 @@ impl HealthWatch {
         &mut self,
         context: &TurnContext,
         replication: &mut Replication,
-        registry: &MetricsRegistry,
     ) {
         let is_due = context.now_ms >= self.next_check_ms;
         if is_due
@@ -87,12 +83,12 @@ impl HealthWatch {
         if let (Some(text), false) = (&text, std::mem::replace(&mut self.is_reported, is_steady)) {
             let me = context.options.server_id;
             let is_named = self.wait.as_ref().is_some_and(|wait| wait.may_accept_loss.contains(&me));
-            match registry.accept_loss_command().get().filter(|_| is_named) {
+            match context.registry.accept_loss_command().get().filter(|_| is_named) {
                 Some(command) => log::warn!("No leader can be elected: {text}. On this host, run: {command}"),
                 None => log::warn!("No leader can be elected: {text}"),
             }
         }
-        registry.set_notice(
+        context.registry.set_notice(
             text.or_else(|| node.data().has_diverged().then(|| zkfast_storage::diverged::REASON.to_owned())),
         );
     }

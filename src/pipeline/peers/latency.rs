@@ -44,28 +44,22 @@ pub(super) enum SyncKind {
 /// Replication latency metrics.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct Latency {
-    /// This server.
-    server: ServerId,
     /// Appended and not durable, oldest first, with the time in their headers.
     appended: VecDeque<(Run, i64)>,
     /// Milliseconds from proposal to ACK, by server. Apache's leader omits ACKs that arrive after the quorum's.
     acks: BTreeMap<ServerId, Histogram>,
     /// When the leader had taken this learner in, milliseconds of the server's clock.
     taken_in_ms: Option<u64>,
-    follower_syncs: Spans,
-    observer_syncs: Spans,
+    pub(super) follower_syncs: Spans,
+    pub(super) observer_syncs: Spans,
     /// Learners that are being brought in sync.
     syncing: BTreeMap<LinkId, SyncKind>,
     /// How many at a time, noted when one begins and when one ends.
-    diffs_at_a_time: Histogram,
-    snapshots_at_a_time: Histogram,
+    pub(super) diffs_at_a_time: Histogram,
+    pub(super) snapshots_at_a_time: Histogram,
 }
 
 impl Latency {
-    pub(super) fn new(server: ServerId) -> Self {
-        Self { server, ..Self::default() }
-    }
-
     /// Records are on their way into the log.
     pub(super) fn append(&mut self, batch: &Proposals, time_ms: i64) {
         self.appended.push_back((Run { first: batch.first(), last: batch.last() }, time_ms));
@@ -139,19 +133,9 @@ impl Latency {
                 last.0.abs_diff(first.0) + 1,
             );
             if role.is_leader() && timed(first, last).next().is_some() {
-                self.note_ack(self.server, time_ms, now_ms);
+                self.note_ack(context.options.server_id, time_ms, now_ms);
             }
         }
-    }
-
-    /// Times of this server as a follower and as an observer.
-    pub(super) const fn syncs(&self) -> (Spans, Spans) {
-        (self.follower_syncs, self.observer_syncs)
-    }
-
-    /// How many were brought in sync at a time, by records and by a snapshot.
-    pub(super) const fn at_a_time(&self) -> (&Histogram, &Histogram) {
-        (&self.diffs_at_a_time, &self.snapshots_at_a_time)
     }
 
     /// Adds the ACK latency to each learner's status.

@@ -47,7 +47,6 @@ use crate::{
     runtime::{background::BackgroundTasks, clock::Clock, lanes::Doorbell},
 };
 use batching::Batching;
-use candidacy::Candidacy;
 use capacity::Capacity;
 pub(super) use capacity::{Departure, Interception};
 use disk::DiskWatch;
@@ -63,7 +62,7 @@ use history::{History, catch_up::SnapshotReceiver, divergence::Divergence, proof
 use latency::{Latency, SyncKind};
 use slow_leader::SlowLeaderWatch;
 use status::RoleMetrics;
-use std::{io, time::Duration};
+use std::{collections::BTreeMap, io, time::{Duration, Instant}};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Notification, Packet, ServerId, Txn, TxnHeader, Zxid,
@@ -95,15 +94,6 @@ struct Polling {
     was_paused: bool,
 }
 
-/// Milliseconds of the server's clock.
-#[derive(Default)]
-struct Timers {
-    next_tick_ms: u64,
-
-    /// Without a leader since then.
-    looking_since_ms: Option<u64>,
-}
-
 /// Owns the links to the other servers, and the state that only a member needs.
 pub(super) struct Peers<L> {
     options: MemberOptions,
@@ -111,7 +101,10 @@ pub(super) struct Peers<L> {
     doorbell: Doorbell,
     tasks: BackgroundTasks,
     polling: Polling,
-    timers: Timers,
+    /// When the next tick of `zab` is due, in milliseconds of the server's clock.
+    pub(super) next_tick_ms: u64,
+    /// With `readonlymode.enabled`: since when this server has been without a leader.
+    looking_since_ms: Option<u64>,
     pub(super) history: History,
     pub(super) receiver: SnapshotReceiver,
     pub(super) divergence: Divergence,
@@ -119,15 +112,16 @@ pub(super) struct Peers<L> {
     proof: Proof,
     health: HealthWatch,
     pub(super) batching: Batching,
-    candidacy: Candidacy,
+    /// The newest vote for each server, if it waits for the disk ([`candidacy`]).
+    withheld_votes: BTreeMap<ServerId, Notification>,
     capacity: Capacity,
     /// This server has dialled a leader or an observer master since its last election began.
     is_learning: bool,
     pub(super) heartbeats: Heartbeats,
     disk: DiskWatch,
-    shortage: Option<SpaceShortage>,
+    space_shortage: Option<SpaceShortage>,
     pub(super) slow: SlowLeaderWatch,
-    metrics: RoleMetrics,
+    pub(super) metrics: RoleMetrics,
     pub(super) latency: Latency,
 }
 
@@ -136,6 +130,15 @@ fn end_without_links(error: &LinkError) -> ! {
     log::error!("{error}. {}", error.fix());
     log::logger().flush();
     std::process::exit(error.exit_code().into());
+}
+
+/// Records a handover for the console. A leader that hands over votes for itself with an empty history, and
+/// its followers get no other signal.
+#[cold]
+pub(super) fn note_vote(context: &TurnContext, from: ServerId, vote: &Notification) {
+    if vote.leader == from && vote.zxid.0 == 0 && vote.peer_epoch.0 == 0 {
+        context.registry.events().note_handover(Instant::now(), from);
+    }
 }
 
 /// The server at the other end of a link, for a log line.
@@ -162,23 +165,24 @@ impl<L: PeerLinks> Peers<L> {
             doorbell,
             tasks: BackgroundTasks::new(clock),
             polling: Polling::default(),
-            timers: Timers::default(),
+            next_tick_ms: 0,
+            looking_since_ms: None,
             history: History::new(&options),
             receiver: SnapshotReceiver::new(),
             divergence: Divergence::default(),
             epochs: EpochWriter::default(),
             proof: Proof::new(BackgroundTasks::new(clock)),
             health: HealthWatch::default(),
-            batching: Batching::new(),
-            candidacy: Candidacy::default(),
+            batching: Batching::default(),
+            withheld_votes: BTreeMap::new(),
             capacity: Capacity::default(),
             is_learning: false,
             heartbeats: Heartbeats::default(),
             disk: DiskWatch::new(&options.config.keys),
-            shortage: None,
+            space_shortage: None,
             slow: SlowLeaderWatch::default(),
             metrics: RoleMetrics::new(clock.now_ms()),
-            latency: Latency::new(options.config.server),
+            latency: Latency::default(),
             options,
         }
     }
@@ -304,15 +308,11 @@ impl<L: PeerLinks> Peers<L> {
         self.metrics.is_stale = true;
         self.latency.end_sync(link);
         self.receiver.forget(link);
-        self.capacity.forget_link(link);
+        self.capacity.tree_limits.remove(&link);
         self.history.release_log(link);
     }
 
     // Time
-
-    pub(super) const fn is_tick_due(&self, now_ms: u64) -> bool {
-        now_ms >= self.timers.next_tick_ms
-    }
 
     /// Queues the events that precede a tick, by which `zab` distinguishes a silent peer from a slow link or its own delay.
     pub(super) fn report_reading(&mut self, replication: &mut Replication) {
@@ -322,28 +322,20 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    pub(super) const fn set_next_tick(&mut self, at_ms: u64) {
-        self.timers.next_tick_ms = at_ms;
-    }
-
-    pub(super) const fn next_tick_ms(&self) -> u64 {
-        self.timers.next_tick_ms
-    }
-
     /// When there is something to do next besides a tick, if nothing arrives.
     pub(super) fn next_deadline_ms(&self) -> u64 {
-        self.heartbeats.next_ms().min(self.batching.flush_at_ms())
+        self.heartbeats.next_ms.min(self.batching.flush_at_ms.unwrap_or(u64::MAX))
     }
 
     /// For how long there has been no leader at least, milliseconds, if read-only mode is on and that is long enough.
     pub(super) fn is_read_only_due(&mut self, context: &TurnContext, is_looking: bool) -> Option<u64> {
         if !self.options.read_only || !is_looking {
-            self.timers.looking_since_ms = None;
+            self.looking_since_ms = None;
             return None;
         }
         let (now_ms, limit_ms) =
             (context.clock.now_ms(), READ_ONLY_AFTER_MS_MIN.max(context.options.tick_ms.into()));
-        (now_ms - *self.timers.looking_since_ms.get_or_insert(now_ms) >= limit_ms).then_some(limit_ms)
+        (now_ms - *self.looking_since_ms.get_or_insert(now_ms) >= limit_ms).then_some(limit_ms)
     }
 
     // Effects
@@ -357,11 +349,12 @@ impl<L: PeerLinks> Peers<L> {
     ) {
         let now_ms = owners.context.clock.now_ms();
         publish_lease(owners, role);
-        self.shortage = None;
-        self.set_shortage(None);
-        self.capacity.end_excuse();
+        self.space_shortage = None;
+        self.set_shortage(&owners.context, None);
+        self.capacity.excused_until_ms = 0;
         if role.is_learner() {
-            self.heartbeats.begin_role();
+            // The new leader has no memory report yet.
+            self.heartbeats.next_ms = 0;
         }
         self.divergence.clear(&owners.context);
         if owners.store.replication.node().upstream().has_fallen_back_to_leader() {
@@ -383,12 +376,12 @@ impl<L: PeerLinks> Peers<L> {
         because: EndReason,
     ) {
         self.is_learning = false;
-        self.capacity.end_excuse();
+        self.capacity.excused_until_ms = 0;
         log::info!("looking for a leader: {}", self.explain(because));
         if because == EndReason::HandedOver {
-            self.note_handover(self.options.config.server);
+            owners.context.registry.events().note_handover(Instant::now(), self.options.config.server);
         } else if because == EndReason::Deposed {
-            self.options.registry.events().note_deposition();
+            owners.context.registry.events().note_deposition();
             log::warn!(
                 "replacing the leader: a quorum had no contact with it for leaderTimeout ({} ms). No acknowledged write is lost. \
                  Check the last leader's host and network; if it was only slow, raise leaderTimeout",
@@ -397,22 +390,6 @@ impl<L: PeerLinks> Peers<L> {
         }
         self.metrics.searches += 1;
         self.publish_status(owners, role);
-    }
-
-    /// A leader that hands over votes for itself with an empty history. Its followers get no other signal.
-    #[cold]
-    pub(super) fn note_vote(&self, from: ServerId, vote: &Notification) {
-        if vote.leader == from && vote.zxid.0 == 0 && vote.peer_epoch.0 == 0 {
-            self.note_handover(from);
-        }
-    }
-
-    fn note_handover(&self, server: ServerId) {
-        self.options.registry.events().note_handover(std::time::Instant::now(), server);
-    }
-
-    pub(super) const fn count_revalidation(&mut self) {
-        self.metrics.revalidations += 1;
     }
 
     /// Keeps appended records in memory, for learners and until they are applied.
@@ -562,7 +539,7 @@ impl<L: PeerLinks> Peers<L> {
         self.watch_shortage(&owners.context, &mut owners.store.replication);
         // A recovering condition stays on disk until currentEpoch is stored.
         if !self.epochs.is_busy() {
-            self.health.check(&owners.context, &mut owners.store.replication, &self.options.registry);
+            self.health.check(&owners.context, &mut owners.store.replication);
         }
     }
 

@@ -11,20 +11,20 @@ use zkfast_zab::{Membership, Role};
 
 /// When things began, milliseconds of the server's clock.
 #[derive(Debug, Default)]
-pub(super) struct RoleMetrics {
+pub(in crate::pipeline) struct RoleMetrics {
     /// The present search for a leader, or the last one.
     looking_ms: u64,
     /// The present role.
     served_ms: u64,
     is_looking: bool,
     /// A link has closed, or a learner has advanced in its synchronization, since the status was published.
-    pub(super) is_stale: bool,
+    pub(in crate::pipeline) is_stale: bool,
     pub(super) searches: u64,
     elections: Spans,
     elections_won: Spans,
     pub(super) diffs_sent: u64,
     pub(super) snapshots_sent: u64,
-    pub(super) revalidations: u64,
+    pub(in crate::pipeline) revalidations: u64,
 }
 
 impl RoleMetrics {
@@ -46,11 +46,6 @@ impl RoleMetrics {
 }
 
 impl<L: PeerLinks> Peers<L> {
-    /// Whether the status must be published before the next tick: a rolling restart relies on the counts of learners.
-    pub(in crate::pipeline) const fn is_status_stale(&self) -> bool {
-        self.metrics.is_stale
-    }
-
     /// Publishes the role for status commands and the links. Called once a tick, and when the role or the learners change.
     pub(in crate::pipeline) fn publish_status<F: LogDisk>(
         &mut self,
@@ -66,12 +61,13 @@ impl<L: PeerLinks> Peers<L> {
             self.metrics.is_looking = true;
             self.metrics.looking_ms = now_ms;
         }
-        let mode = match role {
-            Role::Leading { .. } => Mode::Leader,
-            Role::Following { .. } => Mode::Follower,
-            Role::Observing { .. } => Mode::Observer,
-            _ if matches!(serving, ServingRole::ReadOnly) => Mode::ReadOnly,
-            _ => Mode::Standalone,
+        let me = self.options.config.server;
+        let (mode, led_by) = match role {
+            Role::Leading { .. } => (Mode::Leader, Some(me)),
+            Role::Following { leader, .. } => (Mode::Follower, Some(leader)),
+            Role::Observing { leader, .. } => (Mode::Observer, Some(leader)),
+            _ if matches!(serving, ServingRole::ReadOnly) => (Mode::ReadOnly, None),
+            _ => (Mode::Standalone, None),
         };
         let peer_state = match role {
             Role::Leading { established: true, .. } => "leading - broadcast",
@@ -84,12 +80,12 @@ impl<L: PeerLinks> Peers<L> {
         };
         let at_start = &self.options.config.ensemble;
         let ensemble = node.membership().map_or(at_start, Membership::committed);
-        let me = [ensemble, at_start].into_iter().find_map(|lines| lines.member(self.options.config.server));
+        let own_line = [ensemble, at_start].into_iter().find_map(|lines| lines.member(me));
         let ports = |port: fn(&PeerAddress) -> u16| {
-            let all = me.into_iter().flat_map(|me| &me.addresses).map(|address| port(address).to_string());
-            all.collect::<Vec<_>>().join("|")
+            let addresses = own_line.into_iter().flat_map(|line| &line.addresses);
+            addresses.map(|address| port(address).to_string()).collect::<Vec<_>>().join("|")
         };
-        let observes = ensemble.member(self.options.config.server).is_some_and(|me| me.observer);
+        let observes = ensemble.member(me).is_some_and(|line| line.observer);
         let leader = match role {
             Role::Leading { synced_followers, .. } => {
                 let learners = node.learners().counts();
@@ -103,8 +99,6 @@ impl<L: PeerLinks> Peers<L> {
             }
             _ => None,
         };
-        let (follower_syncs, observer_syncs) = self.latency.syncs();
-        let (diffs_at_a_time, snapshots_at_a_time) = self.latency.at_a_time();
         let mut learners = self.links.learner_queues();
         self.latency.add_acks(&mut learners);
         let last = node.appended();
@@ -124,11 +118,7 @@ impl<L: PeerLinks> Peers<L> {
             membership: ensemble.to_string(),
             synced_observers: node.learners().counts().synced_observers as u64,
             leader,
-            led_by: match role {
-                Role::Leading { .. } => Some(self.options.config.server),
-                Role::Following { leader, .. } | Role::Observing { leader, .. } => Some(leader),
-                _ => None,
-            },
+            led_by,
             has_observer_masters: node.learners().has_observer_masters(),
             links: self.links.link_metrics(),
             observed: match role {
@@ -142,13 +132,13 @@ impl<L: PeerLinks> Peers<L> {
             snapshots_sent: self.metrics.snapshots_sent,
             revalidations: self.metrics.revalidations,
             epoch: node.epoch().0,
-            follower_syncs,
-            observer_syncs,
-            diffs_at_a_time: diffs_at_a_time.read(),
-            snapshots_at_a_time: snapshots_at_a_time.read(),
+            follower_syncs: self.latency.follower_syncs,
+            observer_syncs: self.latency.observer_syncs,
+            diffs_at_a_time: self.latency.diffs_at_a_time.read(),
+            snapshots_at_a_time: self.latency.snapshots_at_a_time.read(),
             learners,
         };
-        self.options.registry.set_quorum(mode, status);
+        owners.context.registry.set_quorum(mode, status);
     }
 }
 

@@ -92,14 +92,14 @@ fn truncation_waits_for_snapshot_in_progress() {
     let written = snapshot::write(snapshot, &fixture.dirs, SnapshotOptions::default(), None).expect("a disk");
     assert_eq!(written.path, file);
     fs::rename(&file, &name).expect("a name");
-    fixture.pipeline.owners.store.state.snapshots_mut().begin_with(move || {
+    fixture.pipeline.owners.store.state.snapshots.begin_with(move || {
         // Later than a cut that did not wait.
         let _ = is_over.recv_timeout(Duration::from_millis(200));
         fs::rename(&name, &file).expect("a name");
     });
     cut(&mut fixture, zxid(5));
     drop(ends);
-    fixture.pipeline.owners.store.state.await_snapshot();
+    fixture.pipeline.owners.store.state.snapshots.await_threads();
     check_cut(fixture, 5);
 }
 

@@ -64,7 +64,7 @@ pub(in crate::pipeline) fn list_bytes(tree: &Tree, session: SessionId) -> usize 
 pub(in crate::pipeline) struct WriteAdmission {
     bytes_max: u64,
     /// A lower limit than `bytes_max`, while the tree is nearly full.
-    room_bytes: u64,
+    pub(in crate::pipeline) room_bytes: u64,
     /// The limit for `admitted` that follows from the voters' reports, and the pause when it is reached.
     admitted_max: u64,
     pause_at_max: Pause,
@@ -95,7 +95,7 @@ impl WriteAdmission {
             applied: 0,
             turns: VecDeque::new(),
             is_draining: false,
-            links: LinkThrottle::new(budget.link_pause_bytes()),
+            links: LinkThrottle { pause_bytes: budget.link_pause_bytes(), ..LinkThrottle::default() },
         }
     }
 
@@ -143,10 +143,6 @@ impl WriteAdmission {
     /// The limit is a snapshot's credit, unless the leader `awaits_voter`.
     pub(in crate::pipeline) fn set_admitted_max(&mut self, bytes: u64, awaits_voter: Option<Pause>) {
         (self.admitted_max, self.pause_at_max) = (bytes, awaits_voter.unwrap_or(Pause::SlowSnapshot));
-    }
-
-    pub(in crate::pipeline) const fn set_room(&mut self, bytes: u64) {
-        self.room_bytes = bytes;
     }
 
     /// Whether the queued writes could use up a credit, here or on this learner's leader.
@@ -214,13 +210,13 @@ impl LinkQueue {
 ///
 /// The queue of a stalled link does not drain, so writes continue. That time is charged too. A follower that
 /// resumes in time is waited for again, so a short stall during a burst does not cost it its place.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct LinkThrottle {
     pause_bytes: usize,
     long_queues: Vec<LongQueue>,
     pauses_writes: bool,
-    /// For how much longer writes may wait, out of [`LINK_WAIT_MS`].
-    wait_left_ms: u64,
+    /// The used part of [`LINK_WAIT_MS`].
+    charged_ms: u64,
     watched_ms: u64,
     /// These two describe the time since `watched_ms`.
     is_quorum_idle: bool,
@@ -271,26 +267,20 @@ impl LongQueue {
 }
 
 impl LinkThrottle {
-    const fn new(pause_bytes: usize) -> Self {
-        Self {
-            pause_bytes,
-            long_queues: Vec::new(),
-            pauses_writes: false,
-            wait_left_ms: LINK_WAIT_MS,
-            watched_ms: 0,
-            is_quorum_idle: false,
-            is_charged: false,
-        }
-    }
-
     fn watch(&mut self, queues: &[LinkQueue], is_quorum_idle: bool, now_ms: u64) -> Vec<LinkId> {
         let elapsed_ms = now_ms.saturating_sub(self.watched_ms);
-        self.wait_left_ms = match self.is_charged {
-            true => self.wait_left_ms.saturating_sub(elapsed_ms),
-            false => (self.wait_left_ms + elapsed_ms).min(LINK_WAIT_MS),
+        self.charged_ms = match self.is_charged {
+            true => (self.charged_ms + elapsed_ms).min(LINK_WAIT_MS),
+            false => self.charged_ms.saturating_sub(elapsed_ms),
         };
         self.update_queues(queues, if self.is_quorum_idle { elapsed_ms } else { 0 });
-        let timed_out = if self.wait_left_ms == 0 { self.stop_waiting() } else { Vec::new() };
+        let mut timed_out = Vec::new();
+        if self.charged_ms == LINK_WAIT_MS {
+            for long in self.long_queues.iter_mut().filter(|long| long.is_awaited()) {
+                long.stage = Stage::TooSlow;
+                timed_out.push(long.link);
+            }
+        }
         self.pauses_writes = self.long_queues.iter().any(LongQueue::pauses_writes);
         self.is_charged = match self.pauses_writes {
             true => is_quorum_idle,
@@ -313,16 +303,6 @@ impl LinkThrottle {
                 }
             }
         }
-    }
-
-    /// Returns the links that were awaited.
-    fn stop_waiting(&mut self) -> Vec<LinkId> {
-        let mut links = Vec::new();
-        for long in self.long_queues.iter_mut().filter(|long| long.is_awaited()) {
-            long.stage = Stage::TooSlow;
-            links.push(long.link);
-        }
-        links
     }
 }
 
@@ -456,7 +436,7 @@ mod tests {
         ] {
             let mut admission = WriteAdmission::new(BUDGET);
             admission.admit(1000);
-            admission.set_room(room_bytes);
+            admission.room_bytes = room_bytes;
             admission.set_admitted_max(admitted_max, awaits_voter);
             assert_eq!(admission.pause(), expected);
         }

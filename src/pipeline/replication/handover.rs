@@ -5,7 +5,6 @@ use std::sync::Arc;
 use zkfast_wire::ServerId;
 use zkfast_zab::{Node, Role};
 
-#[derive(Default)]
 pub(in crate::pipeline) struct Handover {
     requests: Arc<HandoverRequests>,
     /// The requests that wait for the handover in progress. Later requests are taken when it ends.

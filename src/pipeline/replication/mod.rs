@@ -15,7 +15,7 @@ use zkfast_zab::{Effect, Event, Hint, LinkId, Node};
 
 /// The time for `zab`. On a standalone server it decides nothing, so the clock is not read.
 fn now_ms(context: &TurnContext) -> u64 {
-    if context.is_member() { context.clock.now_ms() } else { context.now_ms }
+    if context.is_member { context.clock.now_ms() } else { context.now_ms }
 }
 
 /// Owns the order of transactions.
@@ -26,7 +26,7 @@ pub(super) struct Replication {
     /// Events that effects led to. They are delivered before any other.
     queued: VecDeque<Event>,
     /// A commit that is deferred until the current events are delivered, or an effect needs the tree.
-    committed: Option<Zxid>,
+    pub(super) deferred_commit: Option<Zxid>,
     /// The last transaction whose ordering was noted for the log of slow requests.
     traced: Zxid,
 }
@@ -35,7 +35,7 @@ impl Replication {
     /// `effects` are the node's initial effects.
     pub(super) fn new(node: Node, effects: Vec<Effect>) -> Self {
         let traced = node.appended();
-        Self { node, effects, queued: VecDeque::new(), committed: None, traced }
+        Self { node, effects, queued: VecDeque::new(), deferred_commit: None, traced }
     }
 
     pub(super) const fn node(&self) -> &Node {
@@ -95,14 +95,6 @@ impl Replication {
         if self.effects.is_empty() {
             self.effects = emptied;
         }
-    }
-
-    pub(super) const fn defer_commit(&mut self, through: Zxid) {
-        self.committed = Some(through);
-    }
-
-    pub(super) const fn take_commit(&mut self) -> Option<Zxid> {
-        self.committed.take()
     }
 
     /// A standalone server has used up its epoch's counter and has nothing in flight: it goes on in the next epoch by itself, as

@@ -48,10 +48,10 @@ impl ServingRole {
         }
         self.count_applied(context, &mut store.state, count as u64, committed_ms);
         store.state.publish_metrics();
-        if store.state.snapshots().is_due() {
-            store.state.snapshots_mut().request(log);
+        if store.state.snapshots.is_due() {
+            store.state.snapshots.request(log);
         }
-        if store.state.snapshots().is_ready(log, store.state.last_applied()) {
+        if store.state.snapshots.is_ready(log, store.state.last_applied()) {
             store.state.take_snapshot();
         }
     }
@@ -133,7 +133,7 @@ impl ServingRole {
         let counters = &context.counters;
         let (commits, commit_latency): (_, Option<&Histogram>) = match self.is_learner() {
             true => (&counters.learner_commits, Some(&counters.commit_propagation_latency)),
-            false => (&counters.committed, context.is_member().then_some(&counters.quorum_ack_latency)),
+            false => (&counters.committed, context.is_member.then_some(&counters.quorum_ack_latency)),
         };
         commits.add(count);
         for (time_ms, count) in state.take_applied_times() {

@@ -55,7 +55,7 @@ impl LeaderRole {
             return Some(1);
         }
         let place = match self.learners.last_server(session) {
-            _ if !context.is_member() => String::new(),
+            _ if !context.is_member => String::new(),
             Some(Owner::Here) => ". Its client was last on this server".to_owned(),
             Some(Owner::Learner(link)) => match store.replication.node().learners().server_at(link) {
                 Some(server) => format!(". Its client was last on server {server}"),

@@ -27,20 +27,13 @@ pub(super) struct Forwarded {
     later: VecDeque<Queued>,
     /// Answers that also wait for a sync with the leader.
     syncs: VecDeque<Queued>,
-    syncs_sent: u64,
+    pub(super) syncs_sent: u64,
     /// These two maps are sorted, so that a simulator seed replays in the same order.
     revalidations: BTreeMap<SessionId, VecDeque<(ConnectionId, i32)>>,
     touched: BTreeMap<SessionId, i32>,
 }
 
 impl Forwarded {
-    /// Notes a request that becomes a transaction, and is on its way to the leader as this.
-    pub(super) fn forward(&mut self, pending: PendingRequest) -> Box<ForwardedRequest> {
-        let request = pending.to_request();
-        self.push(pending);
-        request
-    }
-
     /// Notes a request that the caller has sent itself.
     #[inline]
     pub(super) fn push(&mut self, pending: PendingRequest) {
@@ -178,10 +171,6 @@ impl Forwarded {
         self.syncs.push_back(Queued { after: self.forwarded_count, answer });
         self.syncs_sent += 1;
         request
-    }
-
-    pub(super) const fn syncs_sent(&self) -> u64 {
-        self.syncs_sent
     }
 
     pub(super) fn syncs_completed(&self) -> u64 {
@@ -376,8 +365,8 @@ mod tests {
     #[test]
     fn claim_matches_only_oldest_request() {
         let mut forwarded = Forwarded::default();
-        forwarded.forward(write(1, 7, 10));
-        forwarded.forward(write(2, 7, 20));
+        forwarded.push(write(1, 7, 10));
+        forwarded.push(write(2, 7, 20));
         forwarded.answer_later(later(2, 8));
         let mut claim =
             |session, cxid| forwarded.claim(&header(session, cxid)).and_then(|claimed| claimed.reply_to());
@@ -398,7 +387,7 @@ mod tests {
     fn request_skipped_by_leader_fails() {
         let mut forwarded = Forwarded::default();
         for (session, xid) in [(1, 7), (2, 7), (3, 7), (4, 7)] {
-            forwarded.forward(write(session, xid, 10));
+            forwarded.push(write(session, xid, 10));
         }
         forwarded.answer_later(later(1, 8));
         assert!(forwarded.claim_later(&header(9, 7)).is_none(), "of another server");
@@ -407,7 +396,7 @@ mod tests {
         forwarded.sync(LaterAnswer::Doubt { session: SessionId(3) });
         let claimed = forwarded.claim_later(&header(3, 7)).expect("it is one of them");
         assert_eq!(claimed.reply_to(), Some(reply_address(3, 7)));
-        forwarded.forward(write(5, 7, 10));
+        forwarded.push(write(5, 7, 10));
         assert_eq!(
             (forwarded.answered_count, forwarded.request_bytes),
             (0, 40),
@@ -423,9 +412,9 @@ mod tests {
         assert_eq!(forwarded.answered_count, forwarded.forwarded_count);
 
         // A client gets its answers in the order of its requests.
-        forwarded.forward(write(2, 8, 10));
-        forwarded.forward(write(1, 7, 10));
-        forwarded.forward(write(1, 8, 10));
+        forwarded.push(write(2, 8, 10));
+        forwarded.push(write(1, 7, 10));
+        forwarded.push(write(1, 8, 10));
         assert!(forwarded.claim_later(&header(1, 8)).is_none());
         assert!(forwarded.claim_later(&header(1, 7)).is_some());
         assert!(forwarded.claim_later(&header(1, 8)).is_some());
@@ -435,7 +424,7 @@ mod tests {
 
         // Who opens a session is not answered by the end of one.
         let connection = reply_address(5, 0).connection;
-        forwarded.forward(PendingRequest::Open { session: SessionId(5), connection, timeout_ms: 1 });
+        forwarded.push(PendingRequest::Open { session: SessionId(5), connection, timeout_ms: 1 });
         let end = TxnHeader { kind: OpCode::CloseSession, ..header(5, 0) };
         assert!(forwarded.claim(&end).is_none() && forwarded.claim_later(&end).is_none());
         let made = TxnHeader { kind: OpCode::CreateSession, ..header(5, 0) };
@@ -446,11 +435,11 @@ mod tests {
     #[test]
     fn unanswered_requests_are_resent_in_order() {
         let mut forwarded = Forwarded::default();
-        forwarded.forward(write(1, 1, 10));
+        forwarded.push(write(1, 1, 10));
         let client = |xid| LaterAnswer::Synced { reply_to: reply_address(1, xid), session: SessionId(1) };
         forwarded.sync(client(2));
-        forwarded.forward(write(1, 3, 10));
-        forwarded.forward(PendingRequest::Upgrade { session: SessionId(4), timeout_ms: 5 });
+        forwarded.push(write(1, 3, 10));
+        forwarded.push(PendingRequest::Upgrade { session: SessionId(4), timeout_ms: 5 });
         forwarded.sync(client(4));
         forwarded.answer_later(later(1, 5));
         let open = PendingRequest::Open {
@@ -458,7 +447,7 @@ mod tests {
             connection: reply_address(9, 0).connection,
             timeout_ms: 7,
         };
-        forwarded.forward(open);
+        forwarded.push(open);
         assert_eq!(forwarded.synced_before(&header(1, 1)), None);
         assert!(forwarded.claim(&header(1, 1)).is_some());
         assert_eq!(forwarded.synced_before(&header(2, 3)), None, "somebody else's");
@@ -498,7 +487,7 @@ mod tests {
         forwarded.answer_later(later(1, 9));
         assert!(forwarded.has_ready(), "nothing is ahead of it");
         forwarded.sync(client(10));
-        forwarded.forward(write(1, 11, 1));
+        forwarded.push(write(1, 11, 1));
         assert_eq!(forwarded.synced_before(&header(1, 11)), Some(client(10)));
         assert_eq!(forwarded.synced_before(&header(1, 11)), None);
     }

@@ -140,7 +140,7 @@ impl LeaderRole {
         zxid: Zxid,
         request: impl FnOnce() -> PendingRequest,
     ) {
-        if context.is_member() {
+        if context.is_member {
             self.ordered.push_back((zxid, request()));
         }
     }
@@ -219,7 +219,7 @@ impl LeaderRole {
         bytes_max: usize,
     ) -> bool {
         self.learners.push(link, request, bytes_max);
-        self.learners.requests.bytes() <= 2 * bytes_max
+        self.learners.requests.bytes <= 2 * bytes_max
     }
 
     /// Drops the queued requests of a learner whose link has closed.
@@ -420,7 +420,7 @@ impl<F: LogDisk> Orderer<'_, F> {
     /// session would stay in the table of owners for ever, because nothing would remove it again.
     #[inline(always)]
     pub(super) fn may_write(&mut self, session: SessionId, owner: Owner) -> bool {
-        if !self.context.is_member()
+        if !self.context.is_member
             || self.learners.is_at(session, owner)
             || Mutation::MovedSessionObeyed.is_on()
         {
@@ -435,7 +435,7 @@ impl<F: LogDisk> Orderer<'_, F> {
 
     /// Makes this server the session's owner. A standalone server tracks no owners.
     pub(super) fn own_here(&mut self, session: SessionId) {
-        if self.context.is_member() {
+        if self.context.is_member {
             self.learners.own(session, Owner::Here);
         }
     }
@@ -469,7 +469,9 @@ impl<F: LogDisk> Orderer<'_, F> {
             // The session may still have a connection to this server. As on Apache's leader, that connection
             // is closed when its next packet arrives (`touch`). If that packet is a closeSession, it is
             // answered as if it came from the owner.
-            self.sessions.moved_away(session, timeout_ms, self.context.clock.now_ms());
+            let now_ms = self.context.clock.now_ms();
+            self.sessions.track(session, timeout_ms, now_ms);
+            self.sessions.note_elsewhere(session, now_ms);
             let is_move = moves::are_recorded(&self.store.replication)
                 && self.learners.would_move(session, Owner::Learner(link));
             self.learners.own(session, Owner::Learner(link));

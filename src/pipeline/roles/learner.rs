@@ -105,13 +105,14 @@ impl Forwarder<'_> {
     #[inline]
     pub(super) fn note_write(&mut self, session: SessionId) {
         if !self.store.replication.node().upstream().is_zkfast() {
-            self.revalidations.note_write(session, self.forwarded.syncs_sent());
+            self.revalidations.note_write(session, self.forwarded.syncs_sent);
         }
     }
 
     /// Forwards a request, and keeps it until its transaction is applied here.
     pub(super) fn forward(&mut self, pending: PendingRequest) {
-        let request = self.forwarded.forward(pending);
+        let request = pending.to_request();
+        self.forwarded.push(pending);
         self.store.replication.deliver(self.context, Event::Forward { request });
     }
 
@@ -128,21 +129,19 @@ impl Forwarder<'_> {
         self.clients.leave_earlier(session, connection);
         self.forwarded.revalidate(session, connection, timeout_ms);
         self.observers.own(self.context, self.store, session, Owner::Here, timeout_ms);
-        if let Some(event) =
-            self.hold_revalidation(session, timeout_ms, Event::Revalidate { session, timeout_ms })
-        {
+        let revalidation = Event::Revalidate { session, timeout_ms };
+        if let Some(event) = self.hold_revalidation(session, timeout_ms, revalidation) {
             self.store.replication.deliver(self.context, event);
         }
-        if let Some(event) =
-            self.observers.record(&self.store.replication, session, self.context.options.server_id)
-        {
+        let me = self.context.options.server_id;
+        if let Some(event) = self.observers.record(&self.store.replication, session, me) {
             self.store.replication.deliver(self.context, event);
         }
     }
 
     /// Sends a sync, if a revalidation would have to wait for one that is not sent yet.
     pub(in crate::pipeline) fn sync_writes(&mut self) {
-        if self.revalidations.has_write_after(self.forwarded.syncs_sent()) {
+        if self.revalidations.has_write_after(self.forwarded.syncs_sent) {
             self.answer_in_turn(LaterAnswer::Doubt { session: LEASE_SESSION });
         }
     }
@@ -153,7 +152,7 @@ impl Forwarder<'_> {
         if awaited <= self.forwarded.syncs_completed() {
             return Some(event);
         }
-        if awaited > self.forwarded.syncs_sent() {
+        if awaited > self.forwarded.syncs_sent {
             self.sync_writes();
         }
         // The sync may wait for a slow disk, and the session must not expire meanwhile.
@@ -186,7 +185,7 @@ impl Forwarder<'_> {
     ) {
         self.clients.close_left_connection(session);
         self.forwarded.forget_touch(session);
-        self.observers.note_served();
+        self.observers.has_served = true;
         self.observers.own(self.context, self.store, session, Owner::Learner(link), timeout_ms);
         let relay = Event::Relay { link, packet: Packet::RevalidateAsk { session, timeout_ms } };
         if let Some(event) = self.hold_revalidation(session, timeout_ms, relay) {

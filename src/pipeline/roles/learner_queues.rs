@@ -40,7 +40,8 @@ pub(super) struct LearnerQueues {
     queues: VecDeque<VecDeque<LearnerRequest>>,
     /// The work taken from the first queue in its current turn.
     work: usize,
-    bytes: usize,
+    /// The memory of all queued requests.
+    pub(super) bytes: usize,
     /// Emptied queues. Under load each queue empties many times a second, and growing a new one copies it.
     spares: Vec<VecDeque<LearnerRequest>>,
 }
@@ -100,11 +101,6 @@ impl LearnerQueues {
         self.work == 0
     }
 
-    /// The memory of all queued requests.
-    pub(super) const fn bytes(&self) -> usize {
-        self.bytes
-    }
-
     pub(super) fn forget(&mut self, link: LinkId) {
         self.queues.retain(|queue| queue[0].link != link);
         self.bytes = self.queues.iter().flatten().map(bytes_of).sum();
@@ -134,6 +130,6 @@ mod tests {
         }
         let order: Vec<i32> = std::iter::from_fn(|| queues.pop()).map(|queued| queued.request.cxid).collect();
         let expected: Vec<i32> = [0..1, 3..35, 1..2, 35..43, 2..3].into_iter().flatten().collect();
-        assert_eq!((order, queues.bytes()), (expected, 0));
+        assert_eq!((order, queues.bytes), (expected, 0));
     }
 }

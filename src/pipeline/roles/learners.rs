@@ -57,7 +57,7 @@ impl LearnersClients {
     /// paused, since it also carries the acknowledgements.
     #[inline]
     pub(super) fn push(&mut self, link: LinkId, mut request: BatchedRequest, bytes_max: usize) {
-        let is_over = self.requests.bytes() >= bytes_max;
+        let is_over = self.requests.bytes >= bytes_max;
         let is_shed = is_over && request.body.len() > ENTRY_BYTES;
         if is_over {
             // A short body would keep all that was read with it.
@@ -68,14 +68,8 @@ impl LearnersClients {
 
     /// Queues a record for a resumed session, ahead of the learner's later requests.
     pub(super) fn push_record(&mut self, link: LinkId, session: SessionId, record: ResumeRecord) {
-        let request = empty_request(session);
-        self.requests.push(LearnerRequest {
-            link,
-            request,
-            is_left: false,
-            is_shed: false,
-            record: Some(record),
-        });
+        let (request, record) = (empty_request(session), Some(record));
+        self.requests.push(LearnerRequest { link, request, is_left: false, is_shed: false, record });
     }
 
     /// Assigns the session to `owner`, where it was created or revalidated.

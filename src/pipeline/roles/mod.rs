@@ -93,7 +93,7 @@ impl ServingRole {
                 }
                 store.admission.pause().or_else(|| match store.replication.node().next_zxid() {
                     Some(_) => None,
-                    None if context.is_member() => Some(Pause::LeaderChange),
+                    None if context.is_member => Some(Pause::LeaderChange),
                     None => (pending > 0).then_some(Pause::ZxidRollover),
                 })
             }
@@ -107,7 +107,7 @@ impl ServingRole {
 
     /// The pause while the requests in flight do not commit.
     pub(super) fn commit_pause<F: LogDisk>(&self, owners: &Owners<F>) -> Pause {
-        match (self.is_leader(), owners.context.is_member()) {
+        match (self.is_leader(), owners.context.is_member) {
             (true, true) => Pause::SlowQuorum,
             (true, false) => owners.log.disk_pause(),
             (false, _) => Pause::ForwardedWrites,
@@ -176,7 +176,7 @@ impl ServingRole {
         assert!(clients.fanout.step_count() == 0);
         context.options.lease.enter_epoch(epoch);
         let leads = service == Service::Leading;
-        let serves_clients = !leads || context.leader_serves();
+        let serves_clients = !leads || context.leader_serves;
         if !serves_clients {
             self.end_suspension(context, clients, "this server leads now, with leaderServes=no");
         }
@@ -259,7 +259,7 @@ impl ServingRole {
     pub(super) fn suspend<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         let Owners { context, store, clients, .. } = owners;
         let learner = match self {
-            Self::Leader(_) if !context.leader_serves() => return self.stop(owners),
+            Self::Leader(_) if !context.leader_serves => return self.stop(owners),
             // A request that the last leader may have refused must not be resent: the next leader has no record of the
             // move.
             Self::Learner(learner) if learner.forwarded.is_in_doubt() => return self.stop(owners),

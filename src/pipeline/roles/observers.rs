@@ -49,7 +49,7 @@ pub(super) struct ObserversClients {
     /// When each observer last reported its touches, until it has been silent for a tick; milliseconds.
     reported_ms: BTreeMap<LinkId, u64>,
     /// Whether an observer has reported at all. One that has gone may still hold connections.
-    has_served: bool,
+    pub(super) has_served: bool,
 }
 
 impl ObserversClients {
@@ -117,10 +117,6 @@ impl ObserversClients {
         }
         replication.queue(Event::Relay { link, packet: Packet::Request(request) });
         true
-    }
-
-    pub(super) const fn note_served(&mut self) {
-        self.has_served = true;
     }
 
     /// An observer's touches go to the leader with this server's own. A session that has left it lives on by its present timeout.

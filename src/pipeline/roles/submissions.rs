@@ -341,7 +341,7 @@ impl ServingRole {
     fn lend<F: LogDisk>(&mut self, owners: &mut Owners<F>, handle_request: Arc<ReadHandleRequest>) {
         // A server without other voters has applied all that was acknowledged, even while its disk is full.
         let has_other_voters =
-            owners.context.is_member() && !owners.store.replication.node().ensemble().is_only_voter();
+            owners.context.is_member && !owners.store.replication.node().ensemble().is_only_voter();
         if handle_request.wanted() == ReadHandleKind::Synced && self.is_established() && has_other_voters {
             return self.answer_in_turn(owners, LaterAnswer::BackupSynced(handle_request));
         }
@@ -376,7 +376,7 @@ impl ServingRole {
         self.end_suspension(context, clients, "a client core starts over");
         let reader = store.state.reader_of(core as u16);
         let delivery = match self {
-            Self::Leader(_) if !context.leader_serves() => Delivery::Tree(reader),
+            Self::Leader(_) if !context.leader_serves => Delivery::Tree(reader),
             Self::Leader(_) | Self::Learner(_) => Delivery::Serve(reader),
             Self::ReadOnly => Delivery::ServeReadOnly(reader),
             Self::Suspended(_) | Self::Idle => Delivery::Tree(reader),
@@ -481,7 +481,7 @@ impl ServingRole {
     ) {
         let Owners { context, store, clients, .. } = owners;
         let is_own = session.0.to_be_bytes()[0] == context.options.server_id.0.to_le_bytes()[0];
-        if context.is_member() && store.replication.node().ensemble().is_only_voter() && !is_own {
+        if context.is_member && store.replication.node().ensemble().is_only_voter() && !is_own {
             return clients.fanout.close(connection, CloseReason::Undecided);
         }
         log::info!(

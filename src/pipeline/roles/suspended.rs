@@ -140,11 +140,11 @@ impl Suspension {
         let forwarded = &mut learner.forwarded;
         carry_sessions_over(owners, forwarded, leads);
         let resubmitted = if leads {
-            let clients = &mut owners.clients;
-            clients.hold_first(
-                forwarded.take_unanswered().into_iter().chain(forwarded.take_revalidations()).collect(),
-            );
-            clients.held.len()
+            // These requests are older than those that the last role left in `held`.
+            let older = forwarded.take_unanswered().into_iter().chain(forwarded.take_revalidations());
+            let held = &mut owners.clients.held;
+            *held = older.chain(held.drain(..)).collect();
+            held.len()
         } else {
             let requests = forwarded.to_resend();
             let count = requests.len();

@@ -161,12 +161,6 @@ impl SessionTable {
         self.left.remove(&connection);
     }
 
-    /// Whether the session has a connection here.
-    #[cfg(test)]
-    pub(super) fn is_connected(&self, session: SessionId) -> bool {
-        self.connections.contains_key(&session)
-    }
-
     /// The connection that the session has here.
     pub(super) fn connection(&self, session: SessionId) -> Option<ConnectionId> {
         self.connections.get(&session).copied()
@@ -192,12 +186,6 @@ impl SessionTable {
         self.spared.get(&session).copied()
     }
 
-    /// The session was resumed on another server. Its connection here stays open until the next packet on it.
-    pub(super) fn moved_away(&mut self, session: SessionId, timeout_ms: i32, now_ms: u64) {
-        self.track(session, timeout_ms, now_ms);
-        self.note_elsewhere(session, now_ms);
-    }
-
     /// Records a move to another server that a learner has seen in the log.
     pub(super) fn note_elsewhere(&mut self, session: SessionId, now_ms: u64) {
         if self.connections.contains_key(&session) {
@@ -219,9 +207,7 @@ impl SessionTable {
     /// The connections of sessions that have moved to other servers count no more, and are returned to be closed.
     pub(super) fn leave_moved(&mut self) -> Vec<ConnectionId> {
         let moved = std::mem::take(&mut self.moved).into_keys();
-        let connections: Vec<_> = moved.filter_map(|session| self.forget(session)).collect();
-        self.left.extend(&connections);
-        connections
+        moved.filter_map(|session| self.leave_any(session)).collect()
     }
 
     /// The sessions that were resumed on their connections here, each with the timeout of that connection, milliseconds.

@@ -8,7 +8,7 @@ use crate::runtime::{
     reply_address::{ConnectionId, ReplyAddress},
     submission::Write,
 };
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
 use zkfast_wire::{
     ErrorCode, OpCode, SessionId, TxnHeader, Xid, jute,
@@ -64,24 +64,20 @@ impl PendingRequest {
         }
     }
 
-    /// On behalf of which session, and its number there, if a transaction comes of it.
-    fn of_session(&self) -> Option<(SessionId, i32)> {
-        match self {
-            Self::Write(write) => Some((write.session, write.reply_to.xid.0)),
-            Self::Open { session, .. } | Self::Upgrade { session, .. } => Some((*session, 0)),
-            Self::Resume { .. } | Self::Later(_) => None,
-        }
-    }
-
     /// Whether the transaction came of this.
     pub(in crate::pipeline) fn became(&self, header: &TxnHeader) -> bool {
-        let is_kind = match self {
+        let (is_kind, session, cxid) = match self {
             // Any server may close a session, and the cxid may match an unrelated request here.
-            Self::Write(write) => header.kind != OpCode::CloseSession || write.op == OpCode::CloseSession,
-            // The end of a session has no request number either, if the leader ends it.
-            _ => matches!(header.kind, OpCode::CreateSession | OpCode::Error),
+            Self::Write(Write { op, session, reply_to, .. }) => {
+                (header.kind != OpCode::CloseSession || *op == OpCode::CloseSession, session, reply_to.xid.0)
+            }
+            // The kind matters, because a closeSession for an expiry has the cxid 0 too.
+            Self::Open { session, .. } | Self::Upgrade { session, .. } => {
+                (matches!(header.kind, OpCode::CreateSession | OpCode::Error), session, 0)
+            }
+            Self::Resume { .. } | Self::Later(_) => return false,
         };
-        is_kind && self.of_session() == Some((header.session, header.cxid))
+        is_kind && (*session, cxid) == (header.session, header.cxid)
     }
 
     /// Bytes of its body, more or less.
@@ -94,12 +90,11 @@ impl PendingRequest {
         Box::new(match self {
             Self::Write(write) => request_of(write).into_owned(),
             Self::Open { session, timeout_ms, .. } | Self::Upgrade { session, timeout_ms } => {
-                let mut body = BytesMut::with_capacity(4);
-                body.put_i32(*timeout_ms);
-                own_request(*session, 0, OpCode::CreateSession.to_i32(), body.freeze())
+                let body = Bytes::copy_from_slice(&timeout_ms.to_be_bytes());
+                own_request(*session, 0, OpCode::CreateSession.to_i32(), body)
             }
             Self::Resume { .. } | Self::Later(_) => {
-                unreachable!("`forward` takes what becomes a transaction")
+                unreachable!("only a request that becomes a transaction is forwarded")
             }
         })
     }

@@ -33,12 +33,6 @@ pub(in crate::pipeline) struct ServedClients {
 }
 
 impl ServedClients {
-    /// Puts requests that were under way in the last role ahead of those that it had not taken up yet.
-    pub(in crate::pipeline) fn hold_first(&mut self, older: VecDeque<PendingRequest>) {
-        let younger = std::mem::replace(&mut self.held, older);
-        self.held.extend(younger);
-    }
-
     /// Closes the previous connection of a resumed session, if there is one. Further requests on that connection are
     /// dropped.
     ///
@@ -219,7 +213,7 @@ pub(in crate::pipeline) fn may_be_of_later_epoch(
     sessions: &SessionTable,
     session: SessionId,
 ) -> bool {
-    context.is_member()
+    context.is_member
         && !state.tree().sessions().contains(session)
         && !sessions.has_ended(session)
         && !Mutation::UnknownReportedExpired.is_on()
@@ -236,6 +230,6 @@ pub(in crate::pipeline) fn grantable_timeout_ms(
     session: SessionId,
     timeout_ms: i32,
 ) -> i32 {
-    let logged_ms = state.tree().sessions().timeout_ms(session).filter(|_| context.is_member());
+    let logged_ms = state.tree().sessions().timeout_ms(session).filter(|_| context.is_member);
     logged_ms.map_or(timeout_ms, |logged_ms| logged_ms.min(timeout_ms))
 }

@@ -144,11 +144,11 @@ impl FileWatch {
         now_ms: u64,
     ) {
         self.next_poll_ms = now_ms + POLL_MS;
-        state.snapshots_mut().collect();
-        self.needed_log.update(log, state.snapshots().newest());
-        state.snapshots_mut().note_spare_bytes(log.spare_bytes());
-        log.let_files_grow_to(state.snapshots().log_file_bytes());
-        let snapshots = state.snapshots();
+        state.snapshots.collect();
+        self.needed_log.update(log, state.snapshots.newest());
+        state.snapshots.note_spare_bytes(log.txn_log().spare_bytes());
+        log.txn_log().let_files_grow_to(state.snapshots.log_file_bytes());
+        let snapshots = &state.snapshots;
         let may_roll = snapshots.allows_new_log()
             && snapshots.newest().is_some_and(|newest| log.files().count_after(newest) <= 1);
         // After a failure the disk may be full, so the log keeps to its reserved space.
@@ -160,7 +160,7 @@ impl FileWatch {
                 self.next_check_ms = now_ms + CHECK_MS;
                 // A server that has loaded nothing leaves its files as they are.
                 if state.last_applied() > Zxid::ZERO {
-                    state.snapshots_mut().check_space();
+                    state.snapshots.check_space();
                 }
                 let (check, (sender, receiver)) = (self.check(log, state), sync_channel(1));
                 // Without a thread this check is skipped.
@@ -174,7 +174,7 @@ impl FileWatch {
             self.start_snapshot(log, state);
         }
         if self.is_disk_shared {
-            log.keep_free(state.snapshots().kept_free_bytes(state.tree()));
+            log.txn_log().keep_free(state.snapshots.kept_free_bytes(state.tree()));
         }
     }
 
@@ -184,11 +184,11 @@ impl FileWatch {
         log: &mut LogWriter<F>,
         state: &mut StateMachine,
     ) {
-        state.await_snapshot();
+        state.snapshots.await_threads();
         let report = Check { may_create: true, ..self.check(log, state) }.run();
         self.note(report, log, state);
         self.needed_log.await_write();
-        self.needed_log.update(log, state.snapshots().newest());
+        self.needed_log.update(log, state.snapshots.newest());
         self.needed_log.await_write();
     }
 
@@ -198,7 +198,7 @@ impl FileWatch {
             dirs: self.dirs.clone(),
             helpers: Arc::clone(&self.helpers),
             list_logs: F::list_logs,
-            snapshot: state.snapshots().newest(),
+            snapshot: state.snapshots.newest(),
             // A file surely has its name once its first record is durable.
             logs: files.spans.iter().copied().filter(|(first, _)| *first <= durable).collect(),
             deleted_through: files.deleted_through,
@@ -214,8 +214,8 @@ impl FileWatch {
     ) {
         (self.running, self.lost_directory) = (None, lost_directory);
         let outcome = findings.and_then(|findings| {
-            if state.snapshots().newest() == findings.expected_snapshot {
-                state.snapshots_mut().note_on_disk(findings.snapshot);
+            if state.snapshots.newest() == findings.expected_snapshot {
+                state.snapshots.note_on_disk(findings.snapshot);
             }
             log.files().remove(&findings.missing_logs);
             if log.files().is_newest_deleted {
@@ -239,7 +239,7 @@ impl FileWatch {
     /// resume when that snapshot is complete. A member needs a leader to write it, so it must be able to join
     /// one.
     fn judge_files<F: LogDisk>(&self, log: &mut LogWriter<F>, state: &StateMachine, is_committed: bool) {
-        let (snapshots, were_lost) = (state.snapshots(), log.are_files_lost());
+        let (snapshots, were_lost) = (&state.snapshots, log.are_files_lost());
         let lacks_snapshot = is_committed
             && (were_lost || snapshots.has_failed())
             && snapshots.newest() < Some(log.files().deleted_through);
@@ -273,14 +273,14 @@ impl FileWatch {
     }
 
     fn start_snapshot<F: LogDisk>(&self, log: &mut LogWriter<F>, state: &mut StateMachine) {
-        let (snapshots, applied) = (state.snapshots(), state.last_applied());
+        let (snapshots, applied) = (&state.snapshots, state.last_applied());
         let fits = |left_bytes| !self.is_disk_shared || left_bytes >= snapshots.expected_bytes(state.tree());
         let is_urgent = snapshots.has_default_purging() && log.left_on_full_disk().is_some_and(fits);
         let may_supersede_logs = if is_urgent {
             snapshots.may_start(SnapshotReason::FullDisk)
         } else {
             // With `txnLogSizeLimitInKb` Apache's snapshots need any number of logs, too.
-            !log.has_size_limit() && snapshots.may_start(SnapshotReason::NewLog)
+            !log.txn_log().has_size_limit() && snapshots.may_start(SnapshotReason::NewLog)
         };
         let files = log.files();
         let Some(newest) = snapshots.newest().filter(|newest| *newest >= files.deleted_through) else {

@@ -6,8 +6,8 @@
 //! | a different history | the digest in each transaction | `zab` decides which member fetches a snapshot |
 
 use super::state::StateMachine;
-use crate::{metrics::MetricsRegistry, pipeline::context::TurnContext};
-use std::{sync::Arc, time::Instant};
+use crate::pipeline::context::TurnContext;
+use std::time::Instant;
 use zkfast_tree::TreeConfig;
 use zkfast_zab::{Node, Repair, Role};
 
@@ -18,8 +18,9 @@ const CHECK_INTERVAL_MS: u64 = 50;
 const REBUILD_INTERVAL_MS: u64 = 60_000;
 
 /// The stages of the response to damaged memory.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Memory {
+    #[default]
     Intact,
     /// Reported. The rebuild is off, or waits for the rate limit.
     Damaged,
@@ -30,11 +31,11 @@ enum Memory {
 }
 
 /// The state of the checks.
+#[derive(Default)]
 pub(in crate::pipeline) struct Integrity {
     /// `autoRepair`.
     is_enabled: bool,
-    tree: TreeConfig,
-    registry: Arc<MetricsRegistry>,
+    pub(in crate::pipeline) tree_config: TreeConfig,
     memory: Memory,
     next_check_ms: u64,
     next_rebuild_ms: u64,
@@ -55,26 +56,8 @@ pub(in crate::pipeline) enum MemoryAction {
 }
 
 impl Integrity {
-    pub(in crate::pipeline) fn new(
-        is_enabled: bool,
-        tree: TreeConfig,
-        registry: Arc<MetricsRegistry>,
-    ) -> Self {
-        Self {
-            is_enabled,
-            tree,
-            registry,
-            memory: Memory::Intact,
-            next_check_ms: 0,
-            next_rebuild_ms: 0,
-            differs: false,
-            pending: None,
-            repairs: 0,
-        }
-    }
-
-    pub(in crate::pipeline) const fn tree_config(&self) -> &TreeConfig {
-        &self.tree
+    pub(in crate::pipeline) fn new(is_enabled: bool, tree_config: TreeConfig) -> Self {
+        Self { is_enabled, tree_config, ..Self::default() }
     }
 
     /// Whether the interval has passed, or the result of the digest comparison has changed.
@@ -97,9 +80,9 @@ impl Integrity {
     }
 
     /// Logs an error, and shows `event` on the console.
-    fn report(&self, event: &str, consequence: &str) {
+    fn report(context: &TurnContext, event: &str, consequence: &str) {
         log::error!("{event}. {consequence}");
-        self.registry.events().push(Instant::now(), event.to_owned(), true);
+        context.registry.events().push(Instant::now(), event.to_owned(), true);
     }
 
     /// Advances the response to damaged memory, and returns the step that the pipeline must take.
@@ -121,7 +104,7 @@ impl Integrity {
                         "No snapshot can be written, and autoRepair is off. Restart this server: its files are not affected"
                     }
                 };
-                self.report("This server's tree is damaged in memory", consequence);
+                Self::report(context, "This server's tree is damaged in memory", consequence);
                 (Memory::Damaged, None)
             }
             (Memory::Damaged, true) if self.is_enabled && context.now_ms >= self.next_rebuild_ms => {
@@ -145,17 +128,17 @@ impl Integrity {
         if std::mem::replace(&mut self.repairs, counters.data_repairs.get()) != self.repairs {
             let event = "This server's data is repaired";
             log::info!("{event}: {} znodes at {}", tree.node_count(), tree.last_applied());
-            self.registry.events().push(Instant::now(), event.to_owned(), false);
+            context.registry.events().push(Instant::now(), event.to_owned(), false);
         }
     }
 
     /// Reports a repair that `zab` has newly requested.
-    pub(in crate::pipeline) fn note_pending(&mut self, pending: Option<Repair>) {
+    pub(in crate::pipeline) fn note_pending(&mut self, context: &TurnContext, pending: Option<Repair>) {
         let event = match (std::mem::replace(&mut self.pending, pending), pending) {
             (None, Some(Repair::Outvoted)) => "This server's data differs from the majority's",
             (None, Some(Repair::Suspected { .. })) => "This server's data differs from the leader's",
             (Some(_), _) | (None, None) => return,
         };
-        self.report(event, "It serves no clients until it has fetched a snapshot from the leader");
+        Self::report(context, event, "It serves no clients until it has fetched a snapshot from the leader");
     }
 }

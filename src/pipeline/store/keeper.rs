@@ -5,6 +5,7 @@ use crate::pipeline::{
     context::TurnContext, disk::log_writer::LogWriter, options::LogDisk, pause::WriteRefusal,
     replication::admission::ENTRY_BYTES,
 };
+use bytes::BytesMut;
 use zkfast_tree::Tree;
 use zkfast_wire::{
     ErrorCode, OpCode, Request, TxnHeader,
@@ -36,19 +37,16 @@ impl ReplicatedStore {
             context.counters.refused_for_space.increment();
             return self.propose(context, &refusal(WriteRefusal::FullDisk.code()));
         }
-        let zxid =
-            self.replication.node().next_zxid().expect("no request is taken once the counter is used up");
+        let zxid = self.next_zxid();
         let Proposal { session, cxid, .. } = *proposal;
         let header = TxnHeader { session, cxid: cxid.0, zxid, time_ms: context.wall_ms, kind: OpCode::Multi };
-        let (record, steps) = if lacks_memory {
-            let mut steps = 0;
-            let (record, is_refused) = self.state.prepare_refused(&header, proposal, |tree, out| {
-                steps = tree.prepare_keeper(&header, operations, proposal.identities, out).1;
-            });
-            self.memory.count_refusal(is_refused);
-            (record, steps)
-        } else {
-            self.state.prepare_keeper(&header, operations, proposal)
+        let mut steps = 0;
+        let prepare = |tree: &mut Tree, out: &mut BytesMut| {
+            steps = tree.prepare_keeper(&header, operations, proposal.identities, out).1;
+        };
+        let record = match lacks_memory {
+            true => self.prepare_refused(proposal, &header, prepare),
+            false => self.state.prepare(proposal, zxid, prepare),
         };
         // A recursive remove that fails is charged too, so that a burst of them cannot fill a turn.
         self.admission.admit(record.len() + (operations.len() + steps) * ENTRY_BYTES);

@@ -11,7 +11,7 @@ mod used_up_counters;
 
 use super::{
     context::TurnContext,
-    memory::memory_guard::{MemoryGuard, Say},
+    memory::memory_guard::{MemoryGuard, REFUSAL, Say},
     replication::{
         Replication,
         admission::{self, WriteAdmission},
@@ -19,12 +19,12 @@ use super::{
     },
 };
 use crate::runtime::reply_address::ReplyAddress;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use state::{Proposal, StateMachine};
 use std::sync::atomic::Ordering::Relaxed;
-use zkfast_tree::{Draft, WriteRequest};
+use zkfast_tree::{Draft, Tree};
 use zkfast_wire::{
-    Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Zxid, extension::MemoryReport,
+    Ensemble, Id, OpCode, Request, ServerId, SessionId, TxnHeader, Xid, Zxid, extension::MemoryReport,
 };
 use zkfast_zab::Event;
 
@@ -38,11 +38,15 @@ pub(super) struct ReplicatedStore {
 }
 
 impl ReplicatedStore {
+    #[inline]
+    fn next_zxid(&self) -> Zxid {
+        self.replication.node().next_zxid().expect("no request is taken once the counter is used up")
+    }
+
     /// Validates a request into a transaction, or an error transaction, and gives it the next zxid.
     #[inline]
     pub(super) fn propose(&mut self, context: &TurnContext, proposal: &Proposal<'_>) {
-        let zxid =
-            self.replication.node().next_zxid().expect("no request is taken once the counter is used up");
+        let zxid = self.next_zxid();
         let record = self.prepare(context, proposal, zxid);
         self.replication.deliver(context, Event::Submit { zxid, record });
     }
@@ -57,8 +61,7 @@ impl ReplicatedStore {
         (body, identities): (&[u8], &[Id<'static>]),
         reply_to: Option<ReplyAddress>,
     ) -> Zxid {
-        let zxid = self.state.batch().next_zxid().or_else(|| self.replication.node().next_zxid());
-        let zxid = zxid.expect("no request is taken once the counter is used up");
+        let zxid = self.state.batch().next_zxid().unwrap_or_else(|| self.next_zxid());
         let header = TxnHeader { session, cxid, zxid, time_ms: context.wall_ms, kind };
         let overhead = draft.multi_parts() * admission::ENTRY_BYTES;
         let record_bytes = self.state.prepare_draft(&header, draft, body, identities, reply_to);
@@ -70,42 +73,57 @@ impl ReplicatedStore {
     #[inline]
     pub(super) fn prepare(&mut self, context: &TurnContext, proposal: &Proposal<'_>, zxid: Zxid) -> Bytes {
         let (tree, time_ms) = (self.state.tree(), context.wall_ms);
-        let (record, overhead) = match proposal.request {
+        let Proposal { session, cxid: Xid(cxid), op, request, .. } = *proposal;
+        let overhead = request.map_or(0, |request| admission::overhead_of(tree, session, request));
+        let record = match request {
             Ok(request) if self.memory.lacks_room_for(tree, request) => {
-                let Proposal { session, cxid, op, identities, .. } = *proposal;
-                let write = WriteRequest { session, cxid: cxid.0, zxid, time_ms, op, request, identities };
-                let header = TxnHeader { session, cxid: cxid.0, zxid, time_ms, kind: op };
-                let overhead = admission::overhead_of(tree, session, request);
-                let (record, is_refused) =
-                    self.state.prepare_refused(&header, proposal, |tree, out| _ = tree.prepare(&write, out));
-                self.memory.count_refusal(is_refused);
-                (record, overhead)
+                let header = TxnHeader { session, cxid, zxid, time_ms, kind: op };
+                let write = proposal.write(request, zxid, time_ms);
+                self.prepare_refused(proposal, &header, |tree, out| _ = tree.prepare(&write, out))
             }
             Ok(Request::CloseSession)
-                if tree.ephemerals_count_of(proposal.session) >= admission::LARGE_SESSION_EPHEMERALS =>
+                if tree.ephemerals_count_of(session) >= admission::LARGE_SESSION_EPHEMERALS =>
             {
                 self.admission.admit(0);
                 self.admission.drain();
                 self.replication.deliver(context, Event::LongWork { zxid });
                 return self.state.prepare_large_close(proposal, zxid, time_ms);
             }
-            Ok(Request::Reconfig(change))
+            Ok(request @ Request::Reconfig(change))
                 if let Some(members) =
                     self.replication.node().membership().filter(|members| members.is_dynamic()) =>
             {
-                let decided =
-                    self.reconfig.decide(self.replication.node(), members, (proposal.session, change), zxid);
+                let decided = self.reconfig.decide(self.replication.node(), members, (session, change), zxid);
                 let decided = decided.as_deref().map_err(|code| *code);
-                (self.state.prepare_reconfig(proposal, decided, zxid, time_ms), 0)
+                let write = proposal.write(request, zxid, time_ms);
+                self.state.prepare(proposal, zxid, |tree, out| _ = tree.prepare_reconfig(&write, decided, out))
             }
-            request => {
-                let overhead =
-                    request.map_or(0, |request| admission::overhead_of(tree, proposal.session, request));
-                (self.state.prepare(proposal, zxid, time_ms), overhead)
+            Ok(request) => {
+                let write = proposal.write(request, zxid, time_ms);
+                self.state.prepare(proposal, zxid, |tree, out| _ = tree.prepare(&write, out))
             }
+            Err(code) => self.state.prepare(proposal, zxid, |tree, out| {
+                let mut record = Vec::new();
+                tree.prepare_error(session, cxid, zxid, time_ms, code, &mut record);
+                out.extend_from_slice(&record);
+            }),
         };
         self.admission.admit(record.len() + overhead);
         record
+    }
+
+    /// Prepares a write that would grow a full tree. It keeps its own error if it is invalid, and is refused
+    /// otherwise.
+    #[cold]
+    fn prepare_refused(
+        &mut self,
+        proposal: &Proposal<'_>,
+        header: &TxnHeader,
+        prepare: impl FnOnce(&mut Tree, &mut BytesMut),
+    ) -> Bytes {
+        self.state.prepare(proposal, header.zxid, |tree, out| {
+            self.memory.count_refusal(tree.refuse_if_valid(header, REFUSAL, out, prepare));
+        })
     }
 
     /// Whether a write can be prepared from its draft. While memory is short, each is decoded again and checked for what it adds.
@@ -121,7 +139,7 @@ impl ReplicatedStore {
         admission.release(state.last_ordered(), state.last_applied());
         let (has_measured, tree_bytes) = (state.watch_memory(context), state.tree().memory_bytes());
         if has_measured || memory.is_due(tree_bytes) {
-            memory.note_own(tree_bytes, state.credit(), admission.sums(), context.now_ms);
+            memory.note_own(tree_bytes, state.reclaimer.brake().credit(), admission.sums(), context.now_ms);
             self.judge_memory(context, is_leader, None);
         }
         let (published, is_braking) =
@@ -129,7 +147,7 @@ impl ReplicatedStore {
         if published.load(Relaxed) != is_braking {
             published.store(is_braking, Relaxed);
         }
-        self.admission.set_room(self.memory.watch_tree(tree_bytes));
+        self.admission.room_bytes = self.memory.watch_tree(tree_bytes);
         has_measured
     }
 
@@ -137,7 +155,7 @@ impl ReplicatedStore {
     pub(super) fn expect_voters(&mut self, context: &TurnContext) {
         let Some(members) = self.replication.node().membership() else { return };
         let voters = members.committed().voters().map(|member| member.id).collect();
-        self.memory.voters().expect(voters, context.now_ms);
+        self.memory.voters.expect(voters, context.now_ms);
         self.judge_memory(context, true, None);
     }
 
@@ -147,10 +165,10 @@ impl ReplicatedStore {
         let Self { state, memory, admission, replication, .. } = self;
         let (me, node, now_ms) = (context.options.server_id, replication.node(), context.now_ms);
         let tree_bytes = state.tree().memory_bytes();
-        if is_leader && context.is_member() {
+        if is_leader && context.is_member {
             if node.learners().is_sending_snapshot_to_voter() {
                 // That voter would only request another one, also from the next leader.
-                memory.voters().keep_waiting(me);
+                memory.voters.keep_waiting(me);
             }
             let counts = |server: &ServerId| votes(replication, *server) && Some(*server) != joining;
             let followers = node.learners().follower_links().map(|(_, server)| server).filter(counts);
@@ -164,21 +182,21 @@ impl ReplicatedStore {
                 now_ms,
             );
         } else {
-            let say = match (context.is_member(), votes(replication, me)) {
+            let say = match (context.is_member, votes(replication, me)) {
                 (false, _) => Say::Decides,
                 (true, true) => Say::Reports,
                 (true, false) => Say::Observes,
             };
             memory.judge(say, tree_bytes, [&[me], &[]], |_| false, now_ms);
         }
-        admission.set_admitted_max(memory.limits().admitted_max, memory.limits().awaits_voter);
+        admission.set_admitted_max(memory.limits.admitted_max, memory.limits.awaits_voter);
     }
 
     /// On a leader: takes the memory report from the touches of a learner's PING, if the learner votes.
     pub(super) fn note_report(&mut self, context: &TurnContext, learner: ServerId, data: &[u8]) {
         let (report, sums) = (MemoryReport::read(data), self.admission.sums());
         if votes(&self.replication, learner)
-            && self.memory.voters().note(learner, report, sums, context.now_ms)
+            && self.memory.voters.note(learner, report, sums, context.now_ms)
         {
             self.judge_memory(context, true, None);
         }

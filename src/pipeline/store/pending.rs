@@ -60,7 +60,7 @@ impl PendingTransactions {
             batch.truncate(zxid);
         }
         self.count = self.batches.iter().map(Proposals::len).sum();
-        self.replies.retain(|(replied, ..)| *replied <= zxid);
+        self.replies.retain(|(awaited, _)| *awaited <= zxid);
     }
 
     #[inline]
@@ -73,7 +73,7 @@ impl PendingTransactions {
     /// Takes the reply address of the oldest transaction, which is `zxid`.
     #[inline]
     pub(in crate::pipeline) fn take_reply(&mut self, zxid: Zxid) -> Option<ReplyAddress> {
-        self.replies.pop_front_if(|(oldest, ..)| *oldest == zxid).map(|(.., reply_to)| reply_to)
+        self.replies.pop_front_if(|(oldest, _)| *oldest == zxid).map(|(_, reply_to)| reply_to)
     }
 
     pub(in crate::pipeline) fn clear_replies(&mut self) {
@@ -84,7 +84,7 @@ impl PendingTransactions {
     pub(in crate::pipeline) fn check(&self, last_applied: Zxid) {
         let ends = [last_applied].into_iter().chain(self.batches.iter().map(Proposals::last));
         assert!(ends.zip(&self.batches).all(|(end, next)| end < next.first()));
-        assert!(self.replies.front().is_none_or(|(zxid, ..)| *zxid > last_applied));
+        assert!(self.replies.front().is_none_or(|(zxid, _)| *zxid > last_applied));
         assert_eq!(self.count, self.batches.iter().map(Proposals::len).sum::<usize>());
     }
 }

@@ -4,14 +4,12 @@
 
 use super::{pending::PendingTransactions, used_up_counters::UsedUpCounters};
 use crate::{
-    memory::gauge::MemoryGauge,
     metrics::{PipelineCounters, limited::Limited},
     pipeline::{
         context::TurnContext,
         disk::snapshots::Snapshots,
         fatal::end_process,
         memory::{
-            memory_guard::REFUSAL,
             readers::{HelperWatch, kept_bytes, kept_for_changes},
             reclaim::Reclaimer,
         },
@@ -29,7 +27,6 @@ use zkfast_tree::{
 use zkfast_wire::{
     Ensemble, ErrorCode, Id, OpCode, Request, SessionId, TxnHeader, Xid, Zxid,
     jute::leading_buffer,
-    keeper::KeeperOperation,
     quorum::{Proposals, ProposalsBuilder},
 };
 
@@ -64,6 +61,13 @@ impl<'a> Proposal<'a> {
         }
     }
 
+    /// The form in which the tree prepares `request`.
+    #[inline]
+    pub(super) fn write(&self, request: &'a Request<'a>, zxid: Zxid, time_ms: i64) -> WriteRequest<'a> {
+        let Self { session, cxid: Xid(cxid), op, identities, .. } = *self;
+        WriteRequest { session, cxid, zxid, time_ms, op, request, identities }
+    }
+
     /// An error transaction for which no client of this server waits.
     pub(in crate::pipeline) const fn refusal(session: SessionId, cxid: Xid, code: ErrorCode) -> Self {
         Self { reply_to: None, session, cxid, op: OpCode::Error, request: Err(code), identities: &[] }
@@ -83,8 +87,8 @@ pub(in crate::pipeline) struct StateMachine {
     batch: ProposalsBuilder,
     /// Single records are cut from this, so that a record costs no allocation of its own.
     arena: BytesMut,
-    snapshots: Snapshots,
-    reclaimer: Reclaimer,
+    pub(in crate::pipeline) snapshots: Snapshots,
+    pub(in crate::pipeline) reclaimer: Reclaimer,
     helpers: HelperWatch,
     /// Memory that the transactions applied since the start took, bytes ([`kept_bytes`]).
     applied_bytes: u64,
@@ -161,69 +165,19 @@ impl StateMachine {
         *self.tree.session_ephemerals_max() = per_session;
     }
 
-    /// Validates a request against the state with all pending transactions on top; returns its record, which is pending now.
-    pub(in crate::pipeline) fn prepare(
+    /// Prepares the transaction `zxid`: `prepare` validates it against the tree and all pending transactions,
+    /// and writes its record. Returns that record, which is pending now.
+    #[inline]
+    pub(super) fn prepare(
         &mut self,
         proposal: &Proposal<'_>,
         zxid: Zxid,
-        time_ms: i64,
-    ) -> Bytes {
-        let Proposal { session, cxid: Xid(cxid), op, request, identities, .. } = *proposal;
-        self.reserve(0);
-        match request {
-            Ok(request) => {
-                let write = WriteRequest { session, cxid, zxid, time_ms, op, request, identities };
-                self.tree.prepare(&write, &mut self.arena);
-            }
-            Err(code) => {
-                let mut record = Vec::new();
-                self.tree.prepare_error(session, cxid, zxid, time_ms, code, &mut record);
-                self.arena.extend_from_slice(&record);
-            }
-        }
-        self.propose(zxid, proposal)
-    }
-
-    /// Prepares a write that would grow a full tree: see [`Tree::refuse_if_valid`]. Also returns whether it was refused.
-    #[cold]
-    pub(in crate::pipeline) fn prepare_refused(
-        &mut self,
-        header: &TxnHeader,
-        proposal: &Proposal<'_>,
         prepare: impl FnOnce(&mut Tree, &mut BytesMut),
-    ) -> (Bytes, bool) {
-        self.reserve(0);
-        let is_refused = self.tree.refuse_if_valid(header, REFUSAL, &mut self.arena, prepare);
-        (self.propose(header.zxid, proposal), is_refused)
-    }
-
-    /// Prepares a reconfig: see [`Tree::prepare_reconfig`].
-    #[cold]
-    pub(in crate::pipeline) fn prepare_reconfig(
-        &mut self,
-        proposal: &Proposal<'_>,
-        decided: Result<&str, ErrorCode>,
-        zxid: Zxid,
-        time_ms: i64,
     ) -> Bytes {
-        let Proposal { session, cxid: Xid(cxid), op, request, identities, .. } = *proposal;
-        let request = request.expect("it was decoded as a reconfig");
-        let write = WriteRequest { session, cxid, zxid, time_ms, op, request, identities };
-        self.tree.prepare_reconfig(&write, decided, &mut self.arena);
-        self.propose(zxid, proposal)
-    }
-
-    /// Prepares one of ClickHouse Keeper's writes. Also returns the number of steps: see [`Tree::prepare_keeper`].
-    #[cold]
-    pub(in crate::pipeline) fn prepare_keeper(
-        &mut self,
-        header: &TxnHeader,
-        operations: &[KeeperOperation<'_>],
-        proposal: &Proposal<'_>,
-    ) -> (Bytes, usize) {
         self.reserve(0);
-        let (_, steps) = self.tree.prepare_keeper(header, operations, proposal.identities, &mut self.arena);
-        (self.propose(header.zxid, proposal), steps)
+        prepare(&mut self.tree, &mut self.arena);
+        let record = self.arena.split().freeze();
+        self.propose_record(zxid, proposal, record)
     }
 
     /// Prepares a drafted write as the next transaction of the batch, and returns the length of its record.
@@ -268,12 +222,6 @@ impl StateMachine {
         if self.arena.capacity() < bytes {
             self.arena.reserve(ARENA_BYTES.max(bytes));
         }
-    }
-
-    /// The record in the arena is pending from now on.
-    fn propose(&mut self, zxid: Zxid, proposal: &Proposal<'_>) -> Bytes {
-        let record = self.arena.split().freeze();
-        self.propose_record(zxid, proposal, record)
     }
 
     fn propose_record(&mut self, zxid: Zxid, proposal: &Proposal<'_>, record: Bytes) -> Bytes {
@@ -469,14 +417,6 @@ impl StateMachine {
 
     // Snapshots
 
-    pub(in crate::pipeline) const fn snapshots(&self) -> &Snapshots {
-        &self.snapshots
-    }
-
-    pub(in crate::pipeline) const fn snapshots_mut(&mut self) -> &mut Snapshots {
-        &mut self.snapshots
-    }
-
     /// Starts a snapshot in the background.
     pub(in crate::pipeline) fn take_snapshot(&mut self) {
         self.snapshots.take(&mut self.tree);
@@ -485,11 +425,6 @@ impl StateMachine {
     /// Writes a snapshot now, if the last one lacks anything.
     pub(in crate::pipeline) fn take_last_snapshot(&mut self) {
         self.snapshots.take_last(&mut self.tree);
-    }
-
-    /// Waits for the snapshot that is being written, if there is one.
-    pub(in crate::pipeline) fn await_snapshot(&mut self) {
-        self.snapshots.await_threads();
     }
 
     // Memory
@@ -510,29 +445,11 @@ impl StateMachine {
         self.reclaimer.watch(context, &mut self.tree, self.applied_bytes, self.pending.is_empty())
     }
 
-    pub(in crate::pipeline) const fn measure_memory_soon(&mut self) {
-        self.reclaimer.measure_soon();
-    }
-
-    /// Whether a snapshot's old versions have used up the memory.
-    pub(in crate::pipeline) const fn is_overrun(&self) -> bool {
-        self.reclaimer.brake().is_overrun()
-    }
-
     /// The pause that this server's memory requires.
     #[inline]
     pub(in crate::pipeline) fn pause(&self) -> Option<Pause> {
-        let cause = || if self.is_overrun() { Pause::SnapshotMemory } else { Pause::Compaction };
+        let cause = || if self.reclaimer.brake().is_overrun() { Pause::SnapshotMemory } else { Pause::Compaction };
         self.reclaimer.is_behind().then(cause)
-    }
-
-    pub(in crate::pipeline) const fn gauge(&self) -> &MemoryGauge {
-        self.reclaimer.gauge()
-    }
-
-    /// See [`Brake::credit`](crate::memory::brake::Brake::credit).
-    pub(in crate::pipeline) const fn credit(&self) -> Option<u64> {
-        self.reclaimer.brake().credit()
     }
 
     /// Checks for stalled helper threads. Called once a turn.

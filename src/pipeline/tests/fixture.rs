@@ -180,7 +180,6 @@ impl Fixture {
             snapshot_size_factor: 0.33,
             log_files: Vec::new(),
             purged: Arc::new(PurgeMark::default()),
-            registry: Arc::clone(&registry),
         };
         let options = PipelineOptions {
             server_id: ServerId(1),

@@ -2,11 +2,12 @@
 
 use crate::{
     metrics::snapshot::StartStatus,
-    pipeline::{REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy, store_committed, store_needed_log},
+    pipeline::{MemberOptions, REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy, store_committed, store_needed_log},
     runtime::{lanes::Doorbell, memory},
     startup::{health, member, ring_check},
 };
 use std::{
+    hash::{BuildHasher, RandomState},
     io::ErrorKind,
     path::Path,
     sync::{
@@ -25,14 +26,13 @@ use zkfast_host::{
     },
 };
 use zkfast_storage::{
-    DataDirs, LogConfig, TxnLog, needed_log, proven,
+    DataDirs, LogConfig, TxnLog, needed_log, proven, purge::PurgeMark,
     recovery::{self, Recovered, RecoveryOptions, deferred_check::DeferredCheck},
     replay::GapCause,
-    snapshot::SnapshotOptions,
 };
 use zkfast_tree::{GrowthListener, Tree, TreeConfig};
 use zkfast_wire::Zxid;
-use zkfast_zab::{Config, RecoveredHistory, StartHealth};
+use zkfast_zab::StartHealth;
 
 /// The recovered state, and the log that continues it.
 pub(super) struct OpenedData {
@@ -46,15 +46,7 @@ pub(super) struct OpenedData {
     /// The check of what the start has skipped ends when all clones of this are dropped.
     pub(super) deferred_check: mpsc::Sender<()>,
     /// `None` on a standalone server.
-    pub(super) member: Option<MemberData>,
-}
-
-/// The data that a member needs to vote, and to recover again after a truncation.
-pub(super) struct MemberData {
-    pub(super) config: Config,
-    pub(super) history: RecoveredHistory,
-    pub(super) tree: TreeConfig,
-    pub(super) recovery: RecoveryOptions,
+    pub(super) member: Option<MemberOptions>,
 }
 
 /// Recovers the tree and opens the log after it. A completed flush rings `bell`.
@@ -64,6 +56,7 @@ pub(super) fn open(
     options: &ServeOptions,
     dirs: &DataDirs,
     bell: &Doorbell,
+    purged: Arc<PurgeMark>,
 ) -> Result<OpenedData, StartError> {
     let cfg = &options.cfg;
     known_members::check_standalone(cfg)?;
@@ -74,13 +67,15 @@ pub(super) fn open(
     }
     let growth = start_prefaulting();
     let (is_member, is_vouched) = (options.ensemble.is_some(), directories::is_vouched(&cfg.storage, dirs));
+    // Each call draws a new hash seed.
+    let tree_config = || TreeConfig { growth: growth.clone(), ..directories::tree_config(cfg, is_member) };
     let recovery = directories::recovery_options(cfg, is_member, is_vouched);
     if cfg.memory_limit.bytes().is_some() {
         let tree_mib = cfg.memory_limit.budget().tree_bytes() >> 20;
         log::info!("memory limit: {}, of which the tree may take {tree_mib} MiB", cfg.memory_limit);
     }
     let recover_and_free = || -> Result<_, StartError> {
-        let config = tree_config(options, &growth);
+        let config = tree_config();
         let recover = if cfg.storage.force_sync { recovery::recover } else { recovery::recover_unsynced };
         let outcome = recover(dirs, &config, &recovery);
         let (mut recovered, damage) = accept_recovery(outcome, (cfg, is_member), dirs, &config)?;
@@ -105,40 +100,48 @@ pub(super) fn open(
         record_needed_log(dirs, &recovered);
     }
 
-    let member = match &options.ensemble {
-        Some(settings) => {
-            let known_members::SettledMembers { config, logged } =
-                member::config(cfg, settings, &recovered.tree, dirs)?;
-            let rules = HealthRules::of(cfg, settings, &config.ensemble);
-            let (history, health) = health::examine((&recovered, damage), dirs, rules)?;
-            let own = &config.ensemble;
-            if logged.is_none() && !recovered.tree.shows_lines(own) {
-                // The tree's membership is older than the server lines, and a snapshot would spread it.
-                recovered.tree.set_config(&own.to_string(), Zxid(own.version), calendar::wall_ms());
-            }
-            Some(MemberData {
-                config: Config {
-                    votes_empty: !(recovery.doubts_empty && recovered.is_empty()),
-                    is_repair_enabled: cfg.storage.auto_repair,
-                    health: StartHealth {
-                        is_declared_new: is_vouched && !cfg.storage.create_database,
-                        ..health
-                    },
-                    ..config
-                },
-                history: RecoveredHistory {
-                    members: logged.map(|lines| lines.to_string().into()),
-                    ..history
-                },
-                tree: tree_config(options, &growth),
+    let membership = options.ensemble.as_ref().map(|settings| -> Result<_, StartError> {
+        let known_members::SettledMembers { mut config, logged } =
+            member::config(cfg, settings, &recovered.tree, dirs)?;
+        let rules = HealthRules::of(cfg, settings, &config.ensemble);
+        let (mut history, health) = health::examine((&recovered, damage), dirs, rules)?;
+        let own = &config.ensemble;
+        if logged.is_none() && !recovered.tree.shows_lines(own) {
+            // The tree's membership is older than the server lines, and a snapshot would spread it.
+            recovered.tree.set_config(&own.to_string(), Zxid(own.version), calendar::wall_ms());
+        }
+        config.votes_empty = !(recovery.doubts_empty && recovered.is_empty());
+        config.is_repair_enabled = cfg.storage.auto_repair;
+        config.health = StartHealth { is_declared_new: is_vouched && !cfg.storage.create_database, ..health };
+        history.members = logged.map(|lines| lines.to_string().into());
+        Ok((settings, config, history))
+    });
+    let membership = membership.transpose()?;
+    remove_initialize_file(&dirs.initialize_file())?;
+    let log_config = log_config(options, dirs);
+    let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
+    let member = match membership {
+        Some((settings, mut config, history)) => {
+            let (keys, mut masters) = (&settings.keys, settings.keys.observer_masters);
+            masters.seed = RandomState::new().hash_one(settings.me);
+            config.observer_masters = keys.observer_master_port.and(Some(masters));
+            config.extensions = keys.extensions;
+            Some(MemberOptions {
+                config,
+                recovered: history,
+                log: log_config.clone(),
+                tree: tree_config(),
                 recovery,
+                leader_serves: keys.leader_serves,
+                local_sessions: keys.local_sessions.then_some(keys.upgrades_local_sessions),
+                read_only: keys.read_only_mode,
+                snapshot_size_factor: keys.snapshot_size_factor,
+                log_files: member::log_files(dirs).map_err(refused)?,
+                purged: Arc::clone(&purged),
             })
         }
         None => None,
     };
-    remove_initialize_file(&dirs.initialize_file())?;
-    let log_config = log_config(options, dirs);
-    let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
     let loaded = recovered.snapshot.as_ref();
     let start = StartStatus {
         whole_ms: recovered.elapsed.as_millis() as u64,
@@ -146,16 +149,17 @@ pub(super) fn open(
         records: recovered.replayed.records,
     };
     let snapshots = SnapshotPolicy {
-        snapshot: paced_snapshot_options(&cfg.storage),
+        snapshot: snapshot_options(&cfg.storage),
         loaded_bytes: loaded.map_or(0, |used| used.bytes),
         loaded_zxid: loaded.map_or(Zxid::ZERO, |used| used.zxid),
         replayed: start.records,
+        purges: Some(purged),
         ..when_to_snapshot(&cfg.storage, dirs)
     };
     Ok(OpenedData {
         deferred_check: start_deferred_check(&recovered, dirs)?,
         tree: recovered.tree,
-        tree_config: tree_config(options, &growth),
+        tree_config: tree_config(),
         log,
         log_config,
         snapshots,
@@ -214,11 +218,6 @@ fn log_config(options: &ServeOptions, dirs: &DataDirs) -> LogConfig {
         writes_in_place: options.has_own_pipeline_thread(),
         gauges: Arc::default(),
     }
-}
-
-/// For snapshots that are written while clients are served.
-pub(super) fn paced_snapshot_options(keys: &StorageKeys) -> SnapshotOptions {
-    SnapshotOptions { is_paced: true, ..snapshot_options(keys) }
 }
 
 fn log_recovery(recovered: &Recovered, dirs: &DataDirs, recovery: &RecoveryOptions) {
@@ -307,12 +306,5 @@ fn remove_initialize_file(initialize: &Path) -> Result<(), StartError> {
             ),
             "Make its directory writable for the server.",
         )),
-    }
-}
-
-pub(super) fn tree_config(options: &ServeOptions, growth: &Option<GrowthListener>) -> TreeConfig {
-    TreeConfig {
-        growth: growth.clone(),
-        ..directories::tree_config(&options.cfg, options.ensemble.is_some())
     }
 }

@@ -14,8 +14,8 @@ pub(super) fn listener(
     ports: &Arc<MovablePorts>,
     registry: &Arc<MetricsRegistry>,
 ) -> io::Result<MembersListener> {
-    let mut files =
-        cfg.file.as_deref().map(|file| FileKeeper::new(MemberFiles::new(file, me), &cfg.ensemble, me));
+    let files = cfg.file.as_deref().map(|file| MemberFiles::new(file, me));
+    let mut files = files.map(|files| FileKeeper { files, me, stored: cfg.ensemble.clone(), is_failing: false });
     let start_mover = || PortMover::start(cfg, Arc::clone(ports), Arc::clone(registry));
     let mut move_port = cfg.member.reconfig_enabled.then(start_mover).transpose()?;
     let mut start = Some((DataDirs::new(&cfg.data_dir, None).snapshots, cfg.ensemble.clone()));
@@ -38,24 +38,20 @@ struct FileKeeper {
     files: MemberFiles,
     me: ServerId,
     /// The membership in the files.
-    written: Ensemble,
+    stored: Ensemble,
     /// The last write failed.
     is_failing: bool,
 }
 
 impl FileKeeper {
-    fn new(files: MemberFiles, at_start: &Ensemble, me: ServerId) -> Self {
-        Self { files, me, written: at_start.clone(), is_failing: false }
-    }
-
     fn follow(&mut self, committed: &Ensemble, pending: Option<&Ensemble>) {
         // A server that is about to join keeps its own lines, without which it could not start again.
-        let is_joining = self.written.version == 0 && committed.member(self.me).is_none();
-        let is_due = committed.version > self.written.version && !is_joining;
-        let old_client = self.written.member(self.me).and_then(|own| own.client.as_ref());
+        let is_joining = self.stored.version == 0 && committed.member(self.me).is_none();
+        let is_due = committed.version > self.stored.version && !is_joining;
+        let old_client = self.stored.member(self.me).and_then(|own| own.client.as_ref());
         let written = if is_due { self.files.write_dynamic(committed, old_client) } else { Ok(()) };
         if is_due && written.is_ok() {
-            self.written = committed.clone();
+            self.stored = committed.clone();
         }
         let outcome = written.and_then(|()| self.files.write_next(pending));
         if let Some(error) = outcome.as_ref().err().filter(|_| !self.is_failing) {

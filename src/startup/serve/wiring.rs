@@ -1,12 +1,8 @@
 //! Builds the client cores and the pipeline, and the lanes between them. No thread starts here.
 
-use super::{
-    data::{MemberData, OpenedData},
-    members,
-};
+use super::{data::OpenedData, members};
 use crate::{
     clients::{ClientCore, ClientInbox, CoreConfig, MovablePorts, SharedCoreState, core::CoreSetup},
-    metrics::MetricsRegistry,
     peers::{LinkOptions, Links, SystemNames},
     pipeline::{
         IntegrityOptions, MemberOptions, MemberSetup, Pipeline, PipelineLanes, PipelineOptions,
@@ -26,7 +22,7 @@ use std::sync::Arc;
 use zkfast_client::AddressPreference;
 use zkfast_config::{StartError, ensemble::reconfig::ReconfigRules, limits};
 use zkfast_host::launch::{directories::refused, options::ServeOptions};
-use zkfast_storage::{DataDirs, LogConfig, purge::PurgeMark};
+use zkfast_storage::DataDirs;
 use zkfast_tls::quorum::security::LinkSecurity;
 use zkfast_tree::Tree;
 use zkfast_wire::ServerId;
@@ -35,7 +31,6 @@ use zkfast_wire::ServerId;
 pub(super) struct Wiring<'a> {
     pub(super) options: &'a ServeOptions,
     pub(super) dirs: &'a DataDirs,
-    pub(super) registry: Arc<MetricsRegistry>,
     pub(super) shared: Arc<SharedCoreState>,
     pub(super) handovers: Arc<HandoverRequests>,
     pub(super) ports: Arc<MovablePorts>,
@@ -45,8 +40,6 @@ pub(super) struct Wiring<'a> {
     pub(super) audit: Option<AuditSender>,
     /// Wakes the pipeline.
     pub(super) bell: Doorbell,
-    /// How far the log was purged.
-    pub(super) purged: Arc<PurgeMark>,
 }
 
 /// The client cores, and the other ends of their lanes and inboxes.
@@ -115,9 +108,9 @@ impl Wiring<'_> {
         bell_end: Option<&BellEnd>,
         listening: std::sync::mpsc::Sender<()>,
     ) -> Result<Pipeline, StartError> {
-        let OpenedData { tree, tree_config, log, log_config, snapshots, member, .. } = data;
-        let member = if let (Some(data), Some(bell_end)) = (member, bell_end) {
-            Some(self.member(data, log_config, security, bell_end, listening)?)
+        let OpenedData { tree, tree_config, log, snapshots, member, .. } = data;
+        let member = if let (Some(options), Some(bell_end)) = (member, bell_end) {
+            Some(self.member(options, security, bell_end, listening)?)
         } else {
             let _ = listening.send(());
             None
@@ -127,7 +120,7 @@ impl Wiring<'_> {
             options: self.pipeline_options(snapshots),
             budget: cfg.memory_limit.budget(),
             clock: self.clock,
-            registry: Arc::clone(&self.registry),
+            registry: Arc::clone(&self.shared.registry),
             tree,
             log,
             cores: lanes,
@@ -142,54 +135,33 @@ impl Wiring<'_> {
 
     fn member(
         &self,
-        data: MemberData,
-        log_config: LogConfig,
+        options: MemberOptions,
         security: Arc<LinkSecurity>,
         bell_end: &BellEnd,
         listening: std::sync::mpsc::Sender<()>,
     ) -> Result<MemberSetup<Links>, StartError> {
         let settings = self.options.ensemble.as_ref().expect("only a member has a member's data");
-        let (budget, frame_bytes) =
-            (self.options.cfg.memory_limit.budget(), self.options.cfg.limits.frame_bytes);
+        let cfg = &self.options.cfg;
+        let (budget, frame_bytes) = (cfg.memory_limit.budget(), cfg.limits.frame_bytes);
         let mut link_options =
             LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
         let preference =
-            AddressPreference::of(self.options.cfg.listen.ipv4_only, self.options.cfg.listen.prefers_ipv6);
+            AddressPreference::of(cfg.listen.ipv4_only, cfg.listen.prefers_ipv6);
         link_options.names = Arc::new(SystemNames(preference));
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
-        links.set_observer_port(settings.keys.observer_master_port, &data.config.ensemble.members);
+        links.set_observer_port(settings.keys.observer_master_port, &options.config.ensemble.members);
         let tick = std::time::Duration::from_millis(settings.keys.protocol.tick_ms);
-        links.enable_probes(tick, Arc::clone(&self.registry));
+        links.enable_probes(tick, Arc::clone(&self.shared.registry));
         links.notify_when_listening(listening);
-        let mut masters = settings.keys.observer_masters;
-        masters.seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), settings.me);
-        let options = MemberOptions {
-            config: zkfast_zab::Config {
-                extensions: settings.keys.extensions,
-                observer_masters: settings.keys.observer_master_port.and(Some(masters)),
-                ..data.config
-            },
-            recovered: data.history,
-            log: log_config,
-            tree: data.tree,
-            recovery: data.recovery,
-            leader_serves: settings.keys.leader_serves,
-            local_sessions: settings.keys.local_sessions.then_some(settings.keys.upgrades_local_sessions),
-            read_only: settings.keys.read_only_mode,
-            snapshot_size_factor: settings.keys.snapshot_size_factor,
-            log_files: member::log_files(self.dirs).map_err(refused)?,
-            purged: Arc::clone(&self.purged),
-            registry: Arc::clone(&self.registry),
-        };
         Ok(MemberSetup {
             options,
             links,
             doorbell: self.bell.clone(),
             reconfig_rules: ReconfigRules {
-                standalone_enabled: self.options.cfg.standalone_enabled,
+                standalone_enabled: cfg.standalone_enabled,
                 multi_address: settings.keys.multi_address,
             },
-            members_listener: members::listener(&self.options.cfg, settings.me, &self.ports, &self.registry)
+            members_listener: members::listener(cfg, settings.me, &self.ports, &self.shared.registry)
                 .map_err(StartError::thread)?,
         })
     }

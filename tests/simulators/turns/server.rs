@@ -260,7 +260,6 @@ impl Server {
                 snapshot_size_factor: 0.33,
                 log_files: Vec::new(),
                 purged: Arc::new(PurgeMark::default()),
-                registry: Arc::clone(&registry),
             };
             let logs = dirs.logs.clone();
             let lay_down = move || store::lay_down(&logs, &store::mount(&logs).disk.contents());

@@ -33,7 +33,7 @@ pub(super) struct LogGrowth {
     /// `snapCount` and `snapSizeLimitInKb`.
     limit: LogSize,
     /// See [`SnapshotPolicy::awaits_growth`].
-    awaits_growth: bool,
+    pub(super) awaits_growth: bool,
     this_round: LogSize,
     last_round: LogSize,
     /// Between half and all of `limit`.
@@ -88,10 +88,6 @@ impl LogGrowth {
     /// The bytes of log in this round.
     pub(super) const fn bytes(&self) -> u64 {
         self.this_round.bytes
-    }
-
-    pub(super) const fn awaits_growth(&self) -> bool {
-        self.awaits_growth
     }
 
     pub(super) const fn is_over_threshold(&self) -> bool {

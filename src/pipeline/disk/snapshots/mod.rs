@@ -168,7 +168,7 @@ impl Snapshots {
     /// Whether an interrupted snapshot should be retried now.
     pub(in crate::pipeline) fn is_due_again(&self) -> bool {
         self.writer.outcome() == Some(AttemptOutcome::Interrupted)
-            && self.clock.now_ms() >= self.writer.attempt_ms().start + RETRY_MS
+            && self.clock.now_ms() >= self.writer.attempt_ms.start + RETRY_MS
     }
 
     /// Whether the last attempt failed.
@@ -179,7 +179,7 @@ impl Snapshots {
     /// Whether a snapshot may start now for this reason.
     pub(in crate::pipeline) fn may_start(&self, reason: SnapshotReason) -> bool {
         let has_failed = self.has_failed();
-        let Range { start: begun_ms, end: ended_ms } = self.writer.attempt_ms();
+        let Range { start: begun_ms, end: ended_ms } = self.writer.attempt_ms;
         let paced_ms = ended_ms.saturating_sub(begun_ms) * PAUSE_FACTOR;
         let long_ms = paced_ms.max(LONG_PAUSE_MS);
         let from_ms = match reason {
@@ -189,7 +189,7 @@ impl Snapshots {
             SnapshotReason::Age => self.newest.stale_ms,
             SnapshotReason::FullDisk if has_failed => ended_ms + long_ms,
             SnapshotReason::FullDisk => 0,
-            SnapshotReason::NewLog if has_failed || !self.growth.awaits_growth() => ended_ms + long_ms,
+            SnapshotReason::NewLog if has_failed || !self.growth.awaits_growth => ended_ms + long_ms,
             // Small logs fill at the same moment on all members, so the pause is random too.
             SnapshotReason::NewLog => ended_ms + self.growth.jittered(paced_ms),
         };
@@ -222,7 +222,7 @@ impl Snapshots {
             return;
         }
         self.join();
-        let purger = self.purging.as_ref().map(AutoPurger::purger);
+        let purger = self.purging.as_ref().map(|purging| Arc::clone(&purging.purger));
         self.writer.start(tree, SnapshotOptions { is_paced, ..self.options }, purger);
     }
 
@@ -274,7 +274,7 @@ impl Snapshots {
 
     /// Another server's snapshot of `bytes` bytes is the newest snapshot now.
     pub(in crate::pipeline) fn adopted(&mut self, zxid: Zxid, bytes: u64) {
-        self.purging.iter_mut().for_each(AutoPurger::request_purge);
+        self.purging.iter_mut().for_each(|purging| purging.is_purge_due = true);
         self.growth.start_round();
         self.writer.forget_outcome();
         self.set_newest(zxid, bytes);

@@ -18,11 +18,11 @@ use zkfast_storage::{
 #[derive(Debug)]
 pub(super) struct AutoPurger {
     mark: Arc<PurgeMark>,
-    purger: Arc<Mutex<Purger>>,
+    pub(super) purger: Arc<Mutex<Purger>>,
     worker: Worker,
     space_check: Option<WorkerTask>,
     /// A leader's snapshot has turned this server's files into history, which may be too large.
-    is_purge_due: bool,
+    pub(super) is_purge_due: bool,
 }
 
 impl AutoPurger {
@@ -41,20 +41,10 @@ impl AutoPurger {
         self.mark.default_purging().is_some()
     }
 
-    /// The purger, for the thread that writes a snapshot.
-    pub(super) fn purger(&self) -> Arc<Mutex<Purger>> {
-        Arc::clone(&self.purger)
-    }
-
-    /// Turns the next space check into a purge.
-    pub(super) const fn request_purge(&mut self) {
-        self.is_purge_due = true;
-    }
-
     /// With default purging, removes old history in the background if the disk is nearly full.
     pub(super) fn check_space(&mut self) {
         if self.is_default() && self.space_check.as_ref().is_none_or(WorkerTask::is_finished) {
-            let purger = self.purger();
+            let purger = Arc::clone(&self.purger);
             let work = if std::mem::take(&mut self.is_purge_due) { purge } else { make_room };
             // Without a thread this check is skipped.
             self.space_check = self.worker.start(move || work(&purger)).ok();

@@ -65,7 +65,7 @@ fn new_log_waits_for_its_size_and_a_random_pause() {
     let policy = SnapshotPolicy { awaits_growth: true, loaded_bytes: 1000, ..SnapshotPolicy::default() };
     let (dirs, clock) = (DataDirs::new(data.path(), None), Clock::manual(time));
     let mut snapshots = Snapshots::new(policy, dirs, Zxid::ZERO, Arc::default(), clock);
-    snapshots.writer.prolong_last_attempt(1000);
+    snapshots.writer.attempt_ms.end += 1000;
     for (pass_ms, bytes, expected) in
         [(9999, 1500, 0..=0), (3000, 1500, 350..=650), (3000, 1500, 1000..=1000), (0, 1499, 0..=0)]
     {

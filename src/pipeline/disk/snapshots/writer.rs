@@ -47,7 +47,7 @@ pub(super) struct BackgroundWriter {
     tasks: BackgroundTasks,
     running: Option<BackgroundTask>,
     /// When the last attempt began and ended, in milliseconds of `clock`.
-    attempt_ms: Range<u64>,
+    pub(super) attempt_ms: Range<u64>,
     /// The outcome of the last attempt, set by its thread.
     outcome: Arc<OnceLock<AttemptOutcome>>,
 }
@@ -82,10 +82,6 @@ impl BackgroundWriter {
 
     pub(super) fn forget_outcome(&mut self) {
         self.outcome = Arc::default();
-    }
-
-    pub(super) fn attempt_ms(&self) -> Range<u64> {
-        self.attempt_ms.clone()
     }
 
     /// Starts a snapshot of the tree as it is now. The previous thread must have been joined.
@@ -151,11 +147,6 @@ impl BackgroundWriter {
     #[cfg(test)]
     pub(super) fn start_stand_in(&mut self, work: impl FnOnce() + Send + 'static) {
         self.running = Some(BackgroundTasks::new(Clock::start()).start("snapshot", work).expect("a thread"));
-    }
-
-    #[cfg(test)]
-    pub(super) const fn prolong_last_attempt(&mut self, ms: u64) {
-        self.attempt_ms.end += ms;
     }
 }
 

@@ -174,7 +174,7 @@ fn keep_wrong_files(dirs: &DataDirs, last: Zxid) {
 /// Closes the log and waits for a snapshot in progress, which may contain transactions that will be truncated.
 fn shut_files<F: LogDisk>(log: &mut LogWriter<F>, state: &mut StateMachine) {
     log.shut();
-    state.await_snapshot();
+    state.snapshots.await_threads();
 }
 
 /// From here on `tree` is the state. No client is served, so the client cores only change their readers.
@@ -332,7 +332,7 @@ impl<L: PeerLinks> Peers<L> {
                     log::warn!("{snapshot} was cut off: {error}. This server keeps its data and tries again")
                 }
                 Failure::Local { error, free_bytes, .. } => {
-                    self.shortage = free_bytes.map(|bytes| SpaceShortage::new(bytes, owners.context.now_ms));
+                    self.space_shortage = free_bytes.map(|bytes| SpaceShortage::new(bytes, owners.context.now_ms));
                     let error = format!("{snapshot} cannot be used: {error}");
                     back_off(&owners.context, &mut owners.store.replication, error, transfer.begun.elapsed());
                 }
@@ -414,7 +414,7 @@ impl<L: PeerLinks> Peers<L> {
         self.history.replace(zxid);
         replace_tree(&mut store.state, &mut clients.fanout, tree);
         self.reopen_log(log, zxid);
-        store.state.snapshots_mut().adopted(zxid, bytes);
+        store.state.snapshots.adopted(zxid, bytes);
         log::info!(
             "installed the leader's snapshot: {} znodes at {zxid}, {bytes} bytes, in {} ms",
             store.state.tree().node_count(),

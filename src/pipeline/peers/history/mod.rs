@@ -140,7 +140,7 @@ impl History {
 
     /// The time in the transaction's header, if its record is in memory.
     pub(super) fn time_of(&self, zxid: Zxid) -> Option<i64> {
-        if zxid <= self.window.base() {
+        if zxid <= self.window.base {
             return self.recovered.filter(|(last, _)| *last == zxid).map(|(_, time_ms)| time_ms);
         }
         self.window.range(Zxid(zxid.0 - 1), zxid).next().and_then(|(_, record)| TxnHeader::time_of(&record))
@@ -220,7 +220,7 @@ impl History {
             self.holds.insert(link, (hold.clone(), context.now_ms));
         }
         let window = &self.window;
-        let is_in_memory = after >= window.base();
+        let is_in_memory = after >= window.base;
         let few = is_in_memory && {
             // Looks no further than it must: the window may hold a hundred thousand records.
             let mut bytes = window.range(after, through).scan(0, |sum, (_, record)| {
@@ -242,12 +242,12 @@ impl History {
         log::info!("sending the records above {after} through {through} to {}", name_of(links, link));
         let dirs = context.options.dirs.clone();
         // Only the newest are taken from memory: the thread reads the others, and the pinned one has clients to serve.
-        let files_end = window.before_last(FROM_MEMORY_MAX, through).min(log.durable()).max(window.base());
-        let records = window.range(after.max(files_end), through).collect();
+        let files_end = window.before_last(FROM_MEMORY_MAX, through).min(log.durable()).max(window.base);
+        let records = Vec::from_iter(window.range(after.max(files_end), through));
         let files_end = files_end.min(through);
         assert!(files_end <= log.durable(), "what is read from the files is durable");
         let mut needs_files = files_end > after;
-        let mut source = HistorySource::new(records, committed);
+        let mut source = HistorySource { files: None, records: records.into_iter(), committed };
         let appended = self.appended.clone();
         let mut pace = Pace::new(Instant::now(), appended.get());
         let unreadable = Arc::clone(&self.unreadable);
@@ -256,7 +256,7 @@ impl History {
             let _ = &hold;
             if std::mem::take(&mut needs_files) {
                 // Here and not before: to list and open files is the thread's work.
-                source.begin_with(LogReader::new(&dirs, after, files_end)?);
+                source.files = Some(LogReader::new(&dirs, after, files_end)?);
                 if let Some(time_ms) = reads_joint.then(|| logged_time(&dirs, after)).flatten() {
                     PeerExtension::Joint { zxid: after, time_ms }.packet().encode(out);
                 }

@@ -15,22 +15,13 @@ use zkfast_wire::{
 /// A DIFF: a PROPOSAL for each record, and a COMMIT if it is committed (row Q50). Records from files precede those
 /// from memory.
 pub(super) struct HistorySource {
-    files: Option<LogReader>,
-    records: std::vec::IntoIter<(Zxid, Bytes)>,
-    committed: Zxid,
+    pub(super) files: Option<LogReader>,
+    pub(super) records: std::vec::IntoIter<(Zxid, Bytes)>,
+    /// The last record that gets a COMMIT.
+    pub(super) committed: Zxid,
 }
 
 impl HistorySource {
-    /// Sends `records`, with a COMMIT for each through `committed`.
-    pub(super) fn new(records: Vec<(Zxid, Bytes)>, committed: Zxid) -> Self {
-        Self { files: None, records: records.into_iter(), committed }
-    }
-
-    /// Sends the records of `files` first.
-    pub(super) fn begin_with(&mut self, files: LogReader) {
-        self.files = Some(files);
-    }
-
     /// Appends a piece of about `bytes`; true while there is more.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ pub(super) struct Window {
     batches: VecDeque<Proposals>,
     bytes: usize,
     /// The last record that is not here any more.
-    base: Zxid,
+    pub(super) base: Zxid,
 }
 
 fn memory_bytes(batch: &Proposals) -> usize {
@@ -22,10 +22,6 @@ impl Window {
     /// An empty window after a log that ends at `base`.
     pub(super) const fn new(base: Zxid) -> Self {
         Self { batches: VecDeque::new(), bytes: 0, base }
-    }
-
-    pub(super) const fn base(&self) -> Zxid {
-        self.base
     }
 
     /// The last record, in the log or on its way there.
@@ -154,9 +150,9 @@ mod tests {
     fn trim_keeps_unflushed_records() {
         let mut window = window();
         window.trim(z(1, 1), 180);
-        assert_eq!(window.base(), z(1, 1));
+        assert_eq!(window.base, z(1, 1));
         window.trim(z(2, 2), 180);
-        assert_eq!((window.base(), zxids(&window, z(1, 2), z(2, 2)).len()), (z(1, 2), 3));
+        assert_eq!((window.base, zxids(&window, z(1, 2), z(2, 2)).len()), (z(1, 2), 3));
     }
 
     #[test]
@@ -166,10 +162,10 @@ mod tests {
         cut.push(Proposals::single(z(3, 1), Bytes::from_static(&[0; 10])));
         assert_eq!(zxids(&cut, z(1, 2), z(9, 9)), [z(1, 3), z(3, 1)]);
         cut.truncate(z(1, 0));
-        assert_eq!(cut.base(), z(1, 0));
+        assert_eq!(cut.base, z(1, 0));
         let mut replaced = window();
         replaced.replace(z(7, 7));
-        assert_eq!((replaced.base(), zxids(&replaced, z(7, 7), z(9, 9)).len()), (z(7, 7), 0));
+        assert_eq!((replaced.base, zxids(&replaced, z(7, 7), z(9, 9)).len()), (z(7, 7), 0));
     }
 
     /// Danger: an operator reads of lost transactions where there are none.

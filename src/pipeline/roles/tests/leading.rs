@@ -166,7 +166,7 @@ fn requests_of_disconnected_learner_are_dropped() {
             learners.requests.pop().map(|forwarded| (forwarded.link, forwarded.request.cxid)),
             Some((other, 2))
         );
-        assert_eq!(learners.requests.bytes(), 0);
+        assert_eq!(learners.requests.bytes, 0);
     }
 }
 

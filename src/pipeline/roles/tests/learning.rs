@@ -112,7 +112,7 @@ fn two_clients() -> (Fixture, [(SessionId, ReplyAddress); 2]) {
         fixture.pipeline.owners.clients.sessions.connect_only(session, reply_to.connection);
         let (op, body) = (OpCode::Delete, bytes::Bytes::new());
         let write = Write { reply_to, session, op, body, identities: [].into(), draft: None };
-        forwarded(&mut fixture.pipeline.role).forward(PendingRequest::Write(write));
+        forwarded(&mut fixture.pipeline.role).push(PendingRequest::Write(write));
     }
     (fixture, clients)
 }
@@ -268,7 +268,7 @@ fn failed_create_session_closes_connection() {
     let mut fixture = Fixture::new(1);
     fixture.follow();
     let (session, connection) = (SessionId(5), reply_address(0).connection);
-    forwarded(&mut fixture.pipeline.role).forward(PendingRequest::Open {
+    forwarded(&mut fixture.pipeline.role).push(PendingRequest::Open {
         session,
         connection,
         timeout_ms: 4000,

@@ -69,7 +69,7 @@ fn outcome(role: ServingRole, submission: Submission) -> String {
         see(forwarded.take_touched().count() > 0, "the leader is told");
     }
     see(pipeline.owners.clients.sessions.deadlines().count() > 0, "lives on");
-    see(!pipeline.owners.clients.sessions.is_connected(SESSION), "forgotten");
+    see(pipeline.owners.clients.sessions.connection(SESSION).is_none(), "forgotten");
     for delivery in fixture.take_deliveries() {
         let text = format!("{delivery:?}");
         seen.push(text.split([' ', '(']).next().unwrap_or_default().to_owned());
@@ -175,7 +175,7 @@ fn pending_requests_are_dropped_when_role_ends() {
         None,
         "no client waits for the write"
     );
-    assert!(!pipeline.owners.clients.sessions.is_connected(SessionId(8)));
+    assert!(pipeline.owners.clients.sessions.connection(SessionId(8)).is_none());
     assert!(pipeline.owners.clients.fanout.awaits_quiet(0), "the core may not have heard of it yet");
     let deliveries = fixture.take_deliveries();
     assert!(matches!(&deliveries[..], [Delivery::StopServing]), "{deliveries:?}");
@@ -200,7 +200,7 @@ fn reinstated_core_gets_no_duplicate_transactions() {
     pipeline.role.commit(owners, zxid(4));
     pipeline.submit(0, Submission::StartedOver);
     pipeline.role.send_batch(&mut pipeline.owners);
-    assert!(!pipeline.owners.clients.sessions.is_connected(SESSION), "it has closed all connections");
+    assert!(pipeline.owners.clients.sessions.connection(SESSION).is_none(), "it has closed all connections");
     let deliveries = fixture.take_deliveries();
     let [Delivery::StartOver, Delivery::Serve(reader)] = &deliveries[..] else { panic!("{deliveries:?}") };
     assert_eq!(reader.view(), zxid(4));

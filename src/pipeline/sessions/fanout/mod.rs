@@ -49,10 +49,10 @@ pub(in crate::pipeline) struct Fanout {
     checked_at: (u64, u64),
     /// Memory that is kept for a core that lags or is stalled, bytes.
     kept_bytes_max: u64,
-    /// A core lags by that much.
-    is_lagging: bool,
-    /// The pipeline waits for a core that does not run.
-    awaits_core: bool,
+    /// A core lags by `kept_bytes_max`, so no more transactions are taken.
+    pub(in crate::pipeline) is_lagging: bool,
+    /// The pipeline waits for a stalled core, which may be reading old versions.
+    pub(in crate::pipeline) awaits_core: bool,
     /// The last view sent to the cores while no client was served.
     idle_view: Zxid,
 }
@@ -306,11 +306,6 @@ impl Fanout {
         self.cores.iter().any(CorePort::is_full)
     }
 
-    /// Whether a core is so many bytes behind that no more transactions should be taken.
-    pub(in crate::pipeline) const fn is_lagging(&self) -> bool {
-        self.is_lagging
-    }
-
     /// The pause for a core that is behind in either way.
     #[inline]
     pub(in crate::pipeline) fn pause(&self) -> Option<Pause> {
@@ -371,11 +366,6 @@ impl Fanout {
                 self.kept_bytes_max >> 20
             );
         }
-    }
-
-    /// Whether the pipeline must wait for a core that may be reading old versions.
-    pub(in crate::pipeline) const fn awaits_core(&self) -> bool {
-        self.awaits_core
     }
 
     pub(in crate::pipeline) fn is_evicted(&self, core: usize) -> bool {

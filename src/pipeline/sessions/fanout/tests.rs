@@ -79,13 +79,13 @@ fn paused_core_is_evicted_only_for_its_memory() {
     (0..200).for_each(|_| bench.send());
     assert!(bench.fanout.has_overflow(), "a core that runs may catch up");
     assert!(!bench.pass(10 * STALL_MS) && !bench.turn(10, KEPT_BYTES - 1));
-    assert!(!bench.fanout.has_overflow() && !bench.fanout.is_lagging(), "writes go on");
+    assert!(!bench.fanout.has_overflow() && !bench.fanout.is_lagging, "writes go on");
     assert!(bench.turn(CHECK_MS, 1));
 
     let mut bench = Bench::new(1, 64);
     bench.send();
-    assert!(!bench.turn(10, KEPT_BYTES) && !bench.pass(3500) && bench.fanout.is_lagging(), "writes wait");
-    assert!(bench.pass(1000) && !bench.fanout.is_lagging());
+    assert!(!bench.turn(10, KEPT_BYTES) && !bench.pass(3500) && bench.fanout.is_lagging, "writes wait");
+    assert!(bench.pass(1000) && !bench.fanout.is_lagging);
 }
 
 /// Danger: a core sleeps, and has a new role's reader in its lane when it gets no CPU any more. Everything is kept for it,
@@ -98,7 +98,7 @@ fn undelivered_reader_retains_no_versions() {
     bench.fanout.send_to_core(0, Delivery::Serve(Box::new(bench.tree.reader_of(0))));
     assert!(bench.pass(2 * STALL_MS));
     bench.turn(10, 2 * KEPT_BYTES);
-    assert!(!bench.fanout.awaits_core());
+    assert!(!bench.fanout.awaits_core);
     assert!(matches!(&bench.take()[..], [Delivery::StartOver]), "it is evicted once");
 }
 
@@ -139,8 +139,8 @@ fn a_core_that_lags_by_its_budget_pauses_writes() {
     for sent_mib in 1..=16 {
         bench.send();
         bench.turn(1, MIB);
-        assert_eq!(bench.fanout.is_lagging(), sent_mib == 16, "after {sent_mib} MiB");
+        assert_eq!(bench.fanout.is_lagging, sent_mib == 16, "after {sent_mib} MiB");
     }
     assert!(bench.ends[0].pop().is_some());
-    assert!(!bench.turn(0, 0) && !bench.fanout.is_lagging());
+    assert!(!bench.turn(0, 0) && !bench.fanout.is_lagging);
 }
