@@ -1,25 +1,25 @@
-//! The `zkfast` process: words on the command line in, exit code out.
+//! The entry point of the `zkfast` binary.
 //!
-//! Exit codes (Apache's, row O6): 0 after an orderly stop, 1 if the server could not start or its log failed, 2 for a
-//! wrong command line or configuration, 3 for a data directory that cannot be used, 14 for a port of the ensemble that
-//! cannot be bound. The verbs of `zkServer.sh` have its exit codes.
+//! Exit codes (Apache's, row O6): 0 after an orderly stop, 1 if the server could not start or its log failed,
+//! 2 for a wrong command line or configuration, 3 for a data directory that cannot be used, 14 for a port of
+//! the ensemble that cannot be bound. The commands of `zkServer.sh` keep that script's exit codes.
 
 use std::process::ExitCode;
 use zkfast::internals::{run, set_version};
 use zkfast_tools::arguments::CommandLine;
 
-/// The tree lives on many small blocks of a few sizes, made and freed by one core.
+/// Most allocations are small blocks of a few sizes, which one thread allocates and frees.
 #[cfg(not(feature = "system-allocator"))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A thread that panics takes the process with it, in builds for tests too (the release profile aborts by itself): a
-/// server without its pipeline, or without one of its cores, would hold its ports and its votes and serve nobody.
+/// Aborts the process when any thread panics, also in test builds (the release profile always aborts). A
+/// server without its pipeline or one of its cores would keep its ports and its votes, but serve no client.
 fn abort_on_panic() {
-    let tell = std::panic::take_hook();
+    let print_panic = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        tell(panic);
-        // What led there is still on its way to standard error.
+        print_panic(panic);
+        // Write the queued log lines, which may show the cause.
         log::logger().flush();
         std::process::abort();
     }));

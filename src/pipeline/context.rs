@@ -13,7 +13,7 @@ use zkfast_wire::Zxid;
 /// The `syncLimit` of a standalone server that sets none.
 const STANDALONE_SYNC_LIMIT_TICKS: u64 = 5;
 
-/// Only the turn changes it.
+/// The context of the current turn. Only the main loop changes it.
 pub(super) struct TurnContext {
     pub(super) options: PipelineOptions,
     pub(super) budget: MemoryBudget,
@@ -29,7 +29,6 @@ pub(super) struct TurnContext {
     pub(super) wall_ms: i64,
     pub(super) registry: Arc<MetricsRegistry>,
     pub(super) is_member: bool,
-    /// `leaderServes`.
     pub(super) leader_serves: bool,
 }
 
@@ -62,7 +61,7 @@ impl TurnContext {
         }
     }
 
-    /// Converts the context for a member of an ensemble.
+    /// Applies the settings of an ensemble member.
     pub(super) const fn set_member(&mut self, member: &MemberOptions) {
         self.is_member = true;
         self.leader_serves = member.leader_serves;
@@ -76,8 +75,8 @@ impl TurnContext {
         self.now_ms = self.clock.now_ms();
     }
 
-    /// The memory for writes that a paused server has missed, beyond their fixed limit: half of what is still
-    /// free. It shrinks as they or anything else grow, so it cannot take the process to its limit.
+    /// The memory that the writes missed by a paused server may use beyond their fixed limit: half of the
+    /// free memory. It shrinks as the process grows, so those writes cannot take the process to its limit.
     pub(super) fn spare_bytes(&self) -> usize {
         let limit_bytes = self.budget.limit_bytes().unwrap_or(0);
         (limit_bytes.saturating_sub(self.memory.taken_bytes()) / 2) as usize
@@ -96,7 +95,7 @@ impl TurnContext {
         }
     }
 
-    /// For the log of slow requests: all transactions through this one have reached the milestone.
+    /// Records for the slow request log that all transactions up to `through` have reached the milestone.
     pub(super) fn note_milestone(&self, milestone: Milestone, through: Zxid) {
         if let Some(stage_times) = &self.options.stage_times {
             stage_times.note(milestone, through, self.clock.now_ms());
@@ -104,8 +103,8 @@ impl TurnContext {
     }
 }
 
-/// Records the age of `count` transactions that were ordered at `time_ms`. Clocks of two machines may disagree: a negative age
-/// is not counted.
+/// Records the age of `count` transactions that were ordered at `time_ms`. A negative age is not counted: the
+/// clocks of two machines may disagree.
 pub(super) fn note_since(histogram: &Histogram, time_ms: i64, now_ms: i64, count: u64) {
     if let Ok(latency_ms) = u64::try_from(now_ms - time_ms) {
         histogram.record_many(latency_ms, count);

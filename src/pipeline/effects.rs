@@ -27,10 +27,10 @@ use zkfast_tree::TreeConfig;
 use zkfast_wire::quorum::{Batch, BatchedRequest, Proposals};
 use zkfast_zab::{Effect, EndReason, Event, Hint, IntegrityEvent, LinkId, Membership, Role, Service};
 
-/// How long a heartbeat is put off while a client core has touches that did not fit into its lane, milliseconds.
+/// The delay of a heartbeat while a client core has touches that did not fit into its lane.
 const HEARTBEAT_RETRY_MS: u64 = 5;
 
-/// A learner that is behind defers its commits for at most so many events, so that its turn ends in time.
+/// A learner that lags defers its commits for at most this many events, so that its turn ends in time.
 const DEFERRED_EVENTS_MAX: usize = 16;
 
 impl<F: LogDisk> Pipeline<F> {
@@ -77,12 +77,12 @@ impl<F: LogDisk> Pipeline<F> {
             _ => {}
         }
         self.owners.store.replication.deliver(&self.owners.context, event);
-        // Before the tree or the log may change.
+        // Read-only mode must end before an effect changes the tree or the log.
         self.role.watch_read_only(&mut self.owners);
         self.run_effects();
     }
 
-    /// Carries out all effects that wait, and those of the events that a role delivers meanwhile.
+    /// Carries out all pending effects, including those of the events that a role delivers meanwhile.
     pub(in crate::pipeline) fn run_effects(&mut self) {
         while self.owners.store.replication.has_effects() {
             let mut effects = self.owners.store.replication.take_effects();
@@ -91,8 +91,8 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    /// Proposes the writes that were [added to the batch](crate::pipeline::store::ReplicatedStore::add_to_batch), if there are any. Nothing
-    /// else may be ordered or delivered between those two steps.
+    /// Proposes the writes that `ReplicatedStore::add_to_batch` has collected, if there are any. Nothing else
+    /// may be ordered or delivered between that call and this one.
     pub(in crate::pipeline) fn propose_batch(&mut self) {
         let Self { owners, peers, .. } = self;
         let Some(batch) = owners.store.state.finish_batch() else { return };
@@ -119,8 +119,8 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    fn end_suspension(&mut self, why: &str) {
-        self.role.end_suspension(&self.owners.context, &mut self.owners.clients, why);
+    fn end_suspension(&mut self, reason: &str) {
+        self.role.end_suspension(&self.owners.context, &mut self.owners.clients, reason);
     }
 
     fn disconnect(&mut self, link: LinkId, because: EndReason) {
@@ -158,7 +158,7 @@ impl<F: LogDisk> Pipeline<F> {
 
             // Changes of role.
             (effect @ Effect::SaveEpoch { .. }, Some(peers)) => {
-                // The pipeline waits for the write, and the other servers can do theirs meanwhile.
+                // Send the packets first, so that the other servers write their epochs in parallel.
                 peers.links.flush();
                 let begun_ms = context.clock.now_ms();
                 peers.carry_out(owners, effect);
@@ -166,13 +166,13 @@ impl<F: LogDisk> Pipeline<F> {
                 schedule.meter.skip(owners.context.clock.now_ms() - begun_ms);
             }
             (Effect::Serve { service, epoch }, Some(peers)) => {
-                // A client that is served must find the role in the status.
+                // Publish the role before the first client is served.
                 peers.publish_status(owners, role);
                 role.serve(owners, service, epoch);
                 peers.begin_role(owners, role, service);
             }
             (Effect::StopServing, _) if role.is_established() => role.stop(owners),
-            // If no client waits any more, the suspension had timed out.
+            // Does nothing if the suspension has already timed out.
             (Effect::StopServing, _) => {
                 role.end_suspension(context, clients, "the last leader goes on in its epoch")
             }
@@ -250,7 +250,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     // Events from the other servers and the clock. A standalone server has none.
 
-    /// Does all that concerns the other servers; whether they had sent anything.
+    /// Runs the timers, and handles the other servers' packets and snapshots. Returns whether any arrived.
     pub(in crate::pipeline) fn serve_peers(&mut self) -> bool {
         if self.peers.is_none() {
             return false;
@@ -262,8 +262,10 @@ impl<F: LogDisk> Pipeline<F> {
         self.install_snapshot() || has_received
     }
 
-    /// Hands the packets of this turn to the sockets. The status counts a learner before that learner receives UPTODATE.
+    /// Writes this turn's packets to the sockets. The status is published first, so that it counts a learner
+    /// before that learner receives UPTODATE.
     pub(in crate::pipeline) fn flush_links(&mut self) {
+        // A new quota counts its whole subtree, which must not be mistaken for a dead server.
         if self.owners.store.state.take_recount() && self.role.is_leader() {
             self.step(Event::LongWork { zxid: self.owners.store.state.last_ordered() });
         }
@@ -275,8 +277,8 @@ impl<F: LogDisk> Pipeline<F> {
         });
     }
 
-    /// Once a turn: a long queue for a follower pauses a leader's writes, and slowed writes shorten the
-    /// learners' queues.
+    /// Flow control between servers, once a turn. A long queue for a follower pauses a leader's writes, and
+    /// learners shorten their queues while writes are slowed.
     pub(in crate::pipeline) fn watch_link_queues(&mut self) {
         self.with_peers(|peers, owners, role| {
             peers.watch_queues(owners, role.is_leader());
@@ -285,7 +287,7 @@ impl<F: LogDisk> Pipeline<F> {
         });
     }
 
-    /// After each measurement of the memory: a member reports it, and leaves if it must.
+    /// Follows each measurement of the memory: a member reports it, and leaves the ensemble if it must.
     #[cold]
     pub(in crate::pipeline) fn watch_capacity(&mut self) {
         let departure = self.with_peers(|peers, owners, role| {
@@ -339,7 +341,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    /// Calls the peers, if this server has any; the default otherwise.
+    /// Runs `call` on a member. Returns the default value on a standalone server.
     #[inline]
     fn with_peers<T: Default>(
         &mut self,
@@ -363,7 +365,6 @@ impl<F: LogDisk> Pipeline<F> {
         });
     }
 
-    /// The periodic checks of a member.
     pub(super) fn check_member(&mut self) {
         if let Some(floor) = self.with_peers(|peers, owners, _| {
             peers.history.newly_cheap_from(owners.store.state.snapshots.last_bytes())
@@ -390,7 +391,8 @@ impl<F: LogDisk> Pipeline<F> {
         });
     }
 
-    /// Reports the state of the disks to `zab`. A leader whose disk takes nothing steps down, if the others can do without it.
+    /// Reports the state of the disks to `zab`. A leader whose disk is full or hangs steps down, if the other
+    /// voters are a quorum.
     fn watch_disk(&mut self) {
         let reason = self.with_peers(|peers, owners, role| peers.watch_disks(owners, role));
         self.deliver_queued();
@@ -408,14 +410,13 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    /// Sends a heartbeat if one is due.
     fn send_heartbeat(&mut self) {
         let at_ms = self.owners.context.now_ms;
         let is_due = self.with_peers(|peers, owners, role| {
             if !peers.heartbeats.is_due(&owners.context, role) {
                 return false;
             }
-            // The lease would vouch for touches that the leader never gets.
+            // An answered heartbeat renews the lease, so it must not overtake any touch.
             let is_complete = !role.is_learner() || role.take_all_touches(owners);
             peers.heartbeats.schedule(&owners.context, (!is_complete).then_some(HEARTBEAT_RETRY_MS));
             is_complete
@@ -434,22 +435,22 @@ impl<F: LogDisk> Pipeline<F> {
         let is_behind = log.backlog_bytes() > context.budget.unwritten_bytes()
             || clients.fanout.is_lagging
             || store.state.pause().is_some() && !peers.is_finishing_snapshot();
-        // Also while it catches up, before it serves.
+        // This includes a learner that synchronizes and does not serve yet.
         if is_behind
             && (self.role.is_learner()
                 || matches!(store.replication.node().role(), Role::Following { .. } | Role::Observing { .. }))
         {
-            // The leader gets no answers either, and drops this server; or its silence ends the role here.
+            // If the pause lasts, the role ends: this server or the leader reaches its timeout.
             peers.pause_reads();
             return false;
         }
         // One read can hold thousands of short setACLs, and each copies its znode's data. The old versions
         // are freed only after the turn.
-        let applied_bytes_max = store.state.applied_bytes() + context.budget.in_flight_bytes() as u64;
+        let applied_bytes_max = store.state.applied_bytes + context.budget.in_flight_bytes() as u64;
         let mut received = peers.receive();
-        let any = !received.is_empty();
+        let has_events = !received.is_empty();
         let mut events = received.drain(..);
-        while self.owners.store.state.applied_bytes() < applied_bytes_max
+        while self.owners.store.state.applied_bytes < applied_bytes_max
             && let Some(mut event) = events.next()
         {
             let interception = self.with_peers(|peers, owners, role| {
@@ -473,14 +474,14 @@ impl<F: LogDisk> Pipeline<F> {
                 self.apply_committed();
             }
         }
-        let left = Vec::from_iter(events);
-        received.extend(left);
+        let unhandled = Vec::from_iter(events);
+        received.extend(unhandled);
         self.apply_committed();
         // Applying may have queued a sync for the leader.
         self.deliver_queued();
         self.apply_committed();
         self.with_peers(|peers, _, _| peers.reuse(received));
-        any
+        has_events
     }
 
     fn receive_batch(&mut self, link: LinkId, batch: Batch) {
@@ -492,7 +493,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.deliver_queued();
     }
 
-    /// Installs or rejects a leader's snapshot that was read to its end; whether there was one.
+    /// Installs or rejects a leader's snapshot that is completely received. Returns whether there was one.
     pub(in crate::pipeline) fn install_snapshot(&mut self) -> bool {
         let Some(received) = self.with_peers(|peers, owners, role| peers.finish_transfer(owners, role))
         else {
@@ -500,11 +501,11 @@ impl<F: LogDisk> Pipeline<F> {
         };
         match received {
             ReceivedSnapshot::Dropped => {}
-            // Its link is closed by the event that waits, and the file goes with it.
+            // The queued event closes the link, and the snapshot's file is removed.
             ReceivedSnapshot::Rejected(_end) => self.deliver_queued(),
             ReceivedSnapshot::Installed(end) => {
                 self.deliver_queued();
-                // Let the packets after the snapshot in.
+                // Continue reading the packets that follow the snapshot.
                 self.with_peers(|peers, _, _| peers.links.resume(end));
             }
         }
@@ -538,7 +539,8 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    /// With each tick of `zab`: answers the requests whose handover is over, and begins one for new requests.
+    /// Answers the operators' requests whose handover has ended, and begins a handover for new requests.
+    /// Called at each tick of `zab`.
     pub(in crate::pipeline) fn serve_handover_requests(&mut self) {
         if self.owners.store.replication.node().leader().is_handing_over() {
             return;
@@ -570,6 +572,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.run_effects();
     }
 
+    /// Passes the result of the digest comparison to `zab`, which may order a repair.
     #[cold]
     fn check_history(&mut self, integrity: &mut Integrity) {
         let (zxid, difference) = self.state().digest_comparison();
@@ -584,6 +587,7 @@ impl<F: LogDisk> Pipeline<F> {
         integrity.note_pending(&self.owners.context, pending);
     }
 
+    /// Takes the next step of the response to a tree that is damaged in memory.
     fn check_memory(&mut self, integrity: &mut Integrity) {
         let Owners { context, store, .. } = &self.owners;
         match integrity.next_action(context, &store.state, self.is_drained(), self.role.is_established()) {
@@ -600,6 +604,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
+    /// Whether the tree can be rebuilt now: the files have all its transactions, and the role may end.
     fn is_drained(&self) -> bool {
         let owners = &self.owners;
         owners.store.state.last_applied() <= owners.log.durable()
@@ -608,7 +613,7 @@ impl<F: LogDisk> Pipeline<F> {
             && (self.peers.is_some() || owners.store.state.pending_count() == 0)
     }
 
-    /// Replaces the tree by the same state, loaded from the files; returns whether it did. Blocks for as long as a start takes.
+    /// Loads the tree again from the files, and returns whether it did. Blocks for as long as a start takes.
     #[cold]
     fn rebuild_tree(&mut self, config: &TreeConfig) -> bool {
         self.step_integrity(IntegrityEvent::Damaged);

@@ -55,13 +55,13 @@ use std::sync::Arc;
 use store::{extremes::Extremes, file_watch::FileWatch, integrity::Integrity, reaper::Reaper};
 use turn::Schedule;
 pub use turn::Work;
-pub(crate) use turn::{Bell, SLEEP_MAX};
+pub(crate) use turn::{WakeSource, SLEEP_MAX};
 use zkfast_config::MemoryBudget;
 use zkfast_storage::LogDevice;
 use zkfast_tree::Tree;
 use zkfast_wire::Zxid;
 
-/// The state of the pinned core.
+/// The state of the pipeline's event loop.
 pub struct Pipeline<F: LogDisk = LogDevice> {
     owners: Owners<F>,
     role: ServingRole,
@@ -94,7 +94,7 @@ impl<F: LogDisk> Pipeline<F> {
         owners.store.admission.set_budget(budget);
         owners.store.memory.set_budget(budget);
         owners.store.state.reclaimer.measure_soon();
-        owners.clients.fanout.keep_at_most(budget.old_version_bytes() as u64);
+        owners.clients.fanout.kept_bytes_max = budget.old_version_bytes() as u64;
     }
 
     #[cold]
@@ -111,7 +111,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.owners.log.durable()
     }
 
-    /// Whether the log waits for its disk or its helper.
+    /// Whether a log write is in flight, on the disk or on a helper thread.
     pub fn is_writing(&self) -> bool {
         self.owners.log.txn_log().is_in_flight()
     }
@@ -121,7 +121,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.owners.store.state.tree()
     }
 
-    /// Answers a request for a read handle as if a client core had submitted it: for the simulator.
+    /// For the simulator: answers a request for a read handle as if a client core had submitted it.
     pub fn lend(&mut self, request: Arc<crate::runtime::read_handle::ReadHandleRequest>) {
         self.submit(0, crate::runtime::submission::Submission::Lend(request));
     }

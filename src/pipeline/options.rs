@@ -50,13 +50,13 @@ pub struct PipelineOptions {
     pub standalone_sync_limit_ticks: u64,
     /// `fsync.warningthresholdms`: a slower flush is logged and counted.
     pub flush_warning_ms: u32,
-    /// Whether the thread may busy-poll for a moment before it sleeps: it has a CPU of its own.
+    /// Whether the thread has a CPU of its own, and so may busy-poll briefly before it sleeps.
     pub busy_polls: bool,
-    /// When containers and TTL nodes go.
+    /// When containers and TTL nodes are deleted.
     pub reaping: ReapPolicy,
     /// When to take snapshots.
     pub snapshots: SnapshotPolicy,
-    /// Where snapshots go.
+    /// The directories of the snapshots and the logs.
     pub dirs: DataDirs,
     /// The lease under which the client cores answer clients.
     pub lease: Arc<Lease>,
@@ -73,15 +73,15 @@ pub struct MemberOptions {
     pub config: Config,
     /// The history found by recovery.
     pub recovered: RecoveredHistory,
-    /// As the log was opened: it is opened again after a cut.
+    /// For opening the log again after a truncation.
     pub log: LogConfig,
-    /// For trees that take the place of the first one.
+    /// For a tree that replaces the recovered one.
     pub tree: TreeConfig,
     /// For a tree that is rebuilt from the disk.
     pub recovery: RecoveryOptions,
     /// `leaderServes` (Q79).
     pub leader_serves: bool,
-    /// `localSessionsEnabled`, and whether they may become global: `localSessionsUpgradingEnabled` (S15).
+    /// `None` unless `localSessionsEnabled`. The value is `localSessionsUpgradingEnabled` (S15).
     pub local_sessions: Option<bool>,
     /// `readonlymode.enabled` (S16).
     pub read_only: bool,
@@ -109,8 +109,8 @@ impl StopFlag {
     }
 }
 
-/// The disk under the log and the links beside it, real or simulated: chosen when the server is built, so that no request pays
-/// for the choice.
+/// The disk under the log, and the links to the other servers: real or simulated. It is a type parameter, so
+/// that no request pays for dynamic dispatch.
 pub trait LogDisk: Flusher + Sized {
     /// A member's connections to the other servers.
     type Links: PeerLinks;
@@ -120,10 +120,11 @@ pub trait LogDisk: Flusher + Sized {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Ends the log, so that its files in `dirs` may be cut. [`reopen`](Self::reopen) comes next.
+    /// Closes the log, so that its files in `dirs` may be truncated. [`reopen`](Self::reopen) comes next.
     fn shut(log: &mut TxnLog<Self>, dirs: &DataDirs) -> Result<(), LogFailure>;
 
-    /// Opens the log again after `last`, after a cut or a snapshot; `wake` is the eventfd to which a finished write adds 1.
+    /// Opens the log at `last`, after a truncation or a leader's snapshot. Each finished write signals the
+    /// eventfd `wake`. The process must end if this fails.
     fn reopen(log: &mut TxnLog<Self>, config: LogConfig, last: Zxid, wake: RawFd) -> Result<(), LogError>;
 }
 
@@ -146,33 +147,34 @@ impl LogDisk for LogDevice {
 /// When a snapshot is due.
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotPolicy {
-    /// `snapCount`: a snapshot after between half and all of this many transactions; at least 2.
+    /// `snapCount`, at least 2. A snapshot is due after a random 50 to 100 % of this many transactions.
     pub transactions: u64,
-    /// `snapSizeLimitInKb` in bytes: after between half and all of this many bytes of log; 0 is no limit.
+    /// The same for the bytes of log (`snapSizeLimitInKb`). 0 is no limit.
     pub log_bytes: u64,
-    /// Both limits are defaults: it also waits until the log has outgrown the last one.
+    /// Set if both limits are defaults. A snapshot then also waits until the log outgrows the last snapshot.
     pub awaits_growth: bool,
-    /// How it is written.
+    /// The format of a snapshot.
     pub snapshot: SnapshotOptions,
     /// Bytes of the snapshot with which this run began; 0 if there was none.
     pub loaded_bytes: u64,
-    /// Its last transaction.
+    /// The last transaction of that snapshot.
     pub loaded_zxid: Zxid,
-    /// Transactions of the log that were replayed after it, which the next start would have to replay again.
+    /// The transactions that were replayed after that snapshot. The next start would replay them again.
     pub replayed: u64,
     /// If set, old snapshots and logs are purged after each snapshot, and this mark records how far.
     pub purges: Option<Arc<PurgeMark>>,
 }
 
-/// When nodes are reaped.
+/// When empty containers and expired TTL nodes are deleted.
 #[derive(Clone, Copy, Debug)]
 pub struct ReapPolicy {
-    /// `znode.container.checkIntervalMs`: from one round to the next, milliseconds, at least 1. A round begins with the
-    /// first turn after its time; an idle pipeline has some twenty turns a second, one a tick with `--cores 1`.
+    /// `znode.container.checkIntervalMs`: the time between two rounds, at least 1. A round begins with the
+    /// first turn after its time. An idle pipeline has about 20 turns a second, or one a tick with
+    /// `--cores 1`.
     pub interval_ms: i64,
     /// `znode.container.maxPerMinute`: most deletions a minute, at least 1.
     pub per_minute_max: i64,
-    /// `znode.container.maxNeverUsedIntervalMs`: containers that never had a child go after so many milliseconds; 0
-    /// keeps them.
+    /// `znode.container.maxNeverUsedIntervalMs`: the age at which a container that never had a child is
+    /// deleted. 0 keeps such containers.
     pub never_used_ms: i64,
 }

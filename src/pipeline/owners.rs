@@ -32,7 +32,7 @@ impl<F: LogDisk> Owners<F> {
     ) -> Self {
         let TurnContext { options, budget, clock, counters, memory, .. } = &context;
         let mut fanout = Fanout::new(cores, tree.last_applied());
-        fanout.keep_at_most(budget.old_version_bytes() as u64);
+        fanout.kept_bytes_max = budget.old_version_bytes() as u64;
         Self {
             log: LogWriter::new(log, options.dirs.clone(), options.flush_warning_ms, Arc::clone(counters)),
             clients: ServedClients {

@@ -11,6 +11,7 @@ const INTERVAL_MS: u64 = 100;
 #[derive(Default)]
 pub(super) struct ReadinessWatch {
     next_ms: u64,
+    /// The role at the last report, if the server was ready then.
     role: Option<Discriminant<ServingRole>>,
     applied: Zxid,
     /// When a transaction was last applied, or none was waiting.
@@ -20,7 +21,7 @@ pub(super) struct ReadinessWatch {
 impl ReadinessWatch {
     /// Called after each turn.
     #[inline]
-    pub(super) fn publish<F: LogDisk>(&mut self, owners: &Owners<F>, role: &ServingRole, stops: bool) {
+    pub(super) fn publish<F: LogDisk>(&mut self, owners: &Owners<F>, role: &ServingRole, is_stopping: bool) {
         let Owners { context, log, store, .. } = owners;
         if self.role == Some(discriminant(role)) && context.now_ms < self.next_ms {
             return;
@@ -30,7 +31,7 @@ impl ReadinessWatch {
         }
         let obstacle = match role {
             ServingRole::Idle => Some(NOT_SERVING),
-            _ if stops || role.is_leader() && !context.leader_serves => Some(NOT_SERVING),
+            _ if is_stopping || role.is_leader() && !context.leader_serves => Some(NOT_SERVING),
             ServingRole::ReadOnly => Some("This server has no quorum, and serves only read-only clients"),
             _ if context.options.lease.is_stale(context.now_ms, context.options.tick_ms, STALL_MS) => {
                 Some("This server has no contact with a quorum")

@@ -52,7 +52,7 @@ pub struct PipelineSetup<F: LogDisk> {
     pub departures: Arc<Departures>,
     /// Operators' requests for a leadership handover.
     pub handovers: Arc<HandoverRequests>,
-    /// The checks of the data. Only tests run without them.
+    /// The integrity checks. Only tests run without them.
     pub integrity: Option<IntegrityOptions>,
     /// `None` on a standalone server.
     pub member: Option<MemberSetup<F::Links>>,
@@ -64,7 +64,7 @@ pub struct MemberSetup<L> {
     pub options: MemberOptions,
     /// The connections to the other servers.
     pub links: L,
-    /// The bell on whose end `links` sleeps. The log rings it too.
+    /// Wakes the pipeline while it waits in `links`. A finished log write rings it too.
     pub doorbell: Doorbell,
     /// The rules for a reconfig.
     pub reconfig_rules: ReconfigRules,
@@ -72,7 +72,7 @@ pub struct MemberSetup<L> {
     pub members_listener: MembersListener,
 }
 
-/// The settings for the checks of the data.
+/// The settings of the integrity checks.
 #[derive(Clone, Debug)]
 pub struct IntegrityOptions {
     /// `autoRepair`.

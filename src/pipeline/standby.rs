@@ -1,10 +1,11 @@
 //! The pipeline's two threads: one runs the turns, and the other takes over if the disk hangs.
 //!
-//! The active thread performs short log writes itself while the disk is fast, because passing them to another thread costs more than most
-//! writes (docs/internals/design-decisions.md, "Log writes"). But a disk can hang for seconds, so the thread parks the pipeline
-//! in the [`Handoff`] before each write or io_uring submission. Usually it takes the pipeline back afterwards. If the
-//! standby thread has taken over, it returns the pipeline at one of its own writes: only the thread that
-//! allocated a buffer or a large value can use its memory again.
+//! While the disk is fast, the active thread performs short log writes itself, because passing them to
+//! another thread costs more than most writes (docs/internals/design-decisions.md, "Log writes"). But a disk
+//! can hang for seconds, so the thread **parks** the pipeline in the [`Handoff`] before each write or
+//! io_uring submission. Usually it takes the pipeline back afterwards. If the standby thread has taken over,
+//! it returns the pipeline at one of its own writes: only the thread that allocated a buffer or a large value
+//! can reuse its memory.
 //!
 //! Without the standby: 1. A follower's disk hangs, and blocks its pipeline. 2. Its client cores still answer pings.
 //! 3. The leader receives no touches and expires the sessions, so a second client gets a lock while the first is still
@@ -16,7 +17,7 @@ use crate::{
     pipeline::{
         Pipeline,
         options::StopFlag,
-        turn::{Bell, Work},
+        turn::{WakeSource, Work},
     },
     runtime::memory,
 };
@@ -29,37 +30,38 @@ use std::{
 };
 use zkfast_storage::LogFailure;
 
-/// How long a write may keep the pipeline; it may take as long again until the other thread looks. Far more than a write
-/// takes on a disk that works, and a small part of a tick, in which everybody else counts.
+/// How long the pipeline stays parked before the standby thread takes over. That thread polls at the same
+/// interval, so a takeover may take twice as long. This is far more than a write takes on a working disk, and
+/// a small part of a tick, which is the unit of the other timeouts.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// After this long without a write, the standby thread looks only this often, and the next write wakes it.
+/// After this time without a write, the standby thread polls at this interval, and the next write wakes it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where the pipeline waits while its thread writes.
+/// Holds the parked pipeline while its thread writes.
 struct Handoff<T> {
-    place: Mutex<Place<T>>,
-    /// Rung at the end, when the standby thread leaves the pipeline, and for an idle standby thread.
+    parking: Mutex<Parking<T>>,
+    /// Signalled at shutdown, when the standby thread parks the pipeline, and to wake an idle standby thread.
     changed: Condvar,
-    /// Whether the pipeline was left since the standby thread last looked, and whether that thread is idle.
+    /// Whether the pipeline was parked since the standby thread's last poll, and whether that thread is idle.
     /// Both change only under the lock.
-    was_left: AtomicBool,
+    was_parked: AtomicBool,
     is_idle: AtomicBool,
 }
 
-enum Place<T> {
-    /// A thread takes its turns.
+enum Parking<T> {
+    /// A thread runs the turns.
     Taken,
-    /// Its thread has been writing since then.
-    Left(T, Instant),
+    /// The thread has been writing since this instant.
+    Parked(T, Instant),
     /// There are no more turns.
     Ended,
 }
 
-impl<T> Place<T> {
+impl<T> Parking<T> {
     fn take(&mut self) -> Option<T> {
         match std::mem::replace(self, Self::Taken) {
-            Self::Left(it, _) => Some(it),
+            Self::Parked(value, _) => Some(value),
             other => {
                 *self = other;
                 None
@@ -71,22 +73,22 @@ impl<T> Place<T> {
 impl<T> Handoff<T> {
     fn new() -> Self {
         Self {
-            place: Mutex::new(Place::Taken),
+            parking: Mutex::new(Parking::Taken),
             changed: Condvar::new(),
-            was_left: false.into(),
+            was_parked: false.into(),
             is_idle: false.into(),
         }
     }
 
-    fn place(&self) -> MutexGuard<'_, Place<T>> {
-        self.place.lock().expect("nobody panics here")
+    fn parking(&self) -> MutexGuard<'_, Parking<T>> {
+        self.parking.lock().expect("no thread panics under this lock")
     }
 
-    fn leave(&self, it: T) {
-        let mut place = self.place();
-        let before = std::mem::replace(&mut *place, Place::Left(it, Instant::now()));
-        assert!(matches!(before, Place::Taken), "one thread has it");
-        self.was_left.store(true, Relaxed);
+    fn park(&self, value: T) {
+        let mut parking = self.parking();
+        let before = std::mem::replace(&mut *parking, Parking::Parked(value, Instant::now()));
+        assert!(matches!(before, Parking::Taken), "one thread has it");
+        self.was_parked.store(true, Relaxed);
         if self.is_idle.load(Relaxed) {
             self.changed.notify_all();
         }
@@ -94,113 +96,111 @@ impl<T> Handoff<T> {
 
     /// Takes back the parked value, unless the other thread has taken over.
     fn take_back(&self) -> Option<T> {
-        self.place().take()
+        self.parking().take()
     }
 
-    /// Waits until it was left there for longer than `timeout`, and takes it; `None` when there are no more turns.
+    /// Waits until the value has been parked for `timeout`, and takes it. Returns `None` at shutdown.
     fn stand_by(&self, timeout: Duration) -> Option<T> {
         let mut checked = Instant::now();
-        let mut written = checked;
+        let mut last_write = checked;
         loop {
-            // This thread may have allocated buffers and large values.
+            // This thread may own free memory from the turns that it has run.
             memory::give_back_if_requested();
-            let mut place = self.place();
+            let mut parking = self.parking();
             let last = std::mem::replace(&mut checked, Instant::now());
             let gap_ms = (checked - last).as_millis() as u64;
-            if self.was_left.swap(false, Relaxed) || matches!(*place, Place::Left(..)) {
-                written = checked;
+            if self.was_parked.swap(false, Relaxed) || matches!(*parking, Parking::Parked(..)) {
+                last_write = checked;
             }
-            self.is_idle.store(checked - written >= IDLE_TIMEOUT, Relaxed);
-            match &*place {
-                Place::Ended => return None,
-                // The other thread has not run either, so its write may be over.
+            self.is_idle.store(checked - last_write >= IDLE_TIMEOUT, Relaxed);
+            match &*parking {
+                Parking::Ended => return None,
+                // The whole process was paused, so the write only seems slow.
                 _ if gap_ms >= PAUSE_MS_MIN => {}
-                Place::Left(_, since) if since.elapsed() >= timeout => return place.take(),
-                Place::Left(..) | Place::Taken => {}
+                Parking::Parked(_, since) if since.elapsed() >= timeout => return parking.take(),
+                Parking::Parked(..) | Parking::Taken => {}
             }
             let poll = match () {
                 () if self.is_idle.load(Relaxed) => IDLE_TIMEOUT,
                 () if timeout.is_zero() => TAKEOVER_TIMEOUT,
                 () => timeout,
             };
-            drop(self.changed.wait_timeout(place, poll).expect("nobody panics here"));
+            drop(self.changed.wait_timeout(parking, poll).expect("no thread panics under this lock"));
         }
     }
 
     fn end(&self) {
-        *self.place() = Place::Ended;
+        *self.parking() = Parking::Ended;
         self.changed.notify_all();
     }
 }
 
 /// The state of the thread that runs the turns.
-struct Shift {
+struct LoopState {
     pipeline: Pipeline,
-    bell: Bell,
+    bell: WakeSource,
     stop: Arc<StopFlag>,
 }
 
-/// One of the pipeline's two threads. The first one takes the turns whenever it can.
+/// One of the pipeline's two threads. The first one runs the turns whenever it can.
 pub(crate) struct PipelineThread {
-    handoff: Arc<Handoff<Box<Shift>>>,
-    first: Option<Box<Shift>>,
+    handoff: Arc<Handoff<Box<LoopState>>>,
+    first: Option<Box<LoopState>>,
 }
 
 impl PipelineThread {
-    /// Both threads of a pipeline, which end when `stop` is raised and everything in flight is answered.
-    pub(crate) fn pair(pipeline: Pipeline, bell: Bell, stop: Arc<StopFlag>) -> [Self; 2] {
+    /// Returns both threads. They end when `stop` is raised and all requests in flight are answered.
+    pub(crate) fn pair(pipeline: Pipeline, bell: WakeSource, stop: Arc<StopFlag>) -> [Self; 2] {
         let handoff = Arc::new(Handoff::new());
-        let first = Some(Box::new(Shift { pipeline, bell, stop }));
+        let first = Some(Box::new(LoopState { pipeline, bell, stop }));
         [Self { handoff: Arc::clone(&handoff), first }, Self { handoff, first: None }]
     }
 
-    /// Takes turns, or stands by, until there are no more.
-    ///
-    /// # Errors
-    /// If the log failed: the process must end, for nothing may be acknowledged any more.
+    /// Runs turns or stands by, until shutdown. After an error the process must end, because nothing may be
+    /// acknowledged any more.
     pub(crate) fn run(self) -> Result<(), LogFailure> {
         let Self { handoff, mut first } = self;
         let is_standby = first.is_none();
         match &mut first {
-            Some(shift) => shift.pipeline.begin(),
+            Some(state) => state.pipeline.begin(),
             None => memory::stay_small(),
         }
         loop {
-            let shift = match first.take() {
-                Some(shift) => shift,
+            let state = match first.take() {
+                Some(state) => state,
                 None => match handoff.stand_by(if is_standby { TAKEOVER_TIMEOUT } else { Duration::ZERO }) {
-                    Some(shift) if !is_standby => shift,
-                    Some(shift) => {
+                    Some(state) if !is_standby => state,
+                    Some(state) => {
                         log::warn!(
                             "a write to the transaction log has taken more than {} ms. The standby thread \
                              keeps serving. No data is lost. \
                              If this repeats, check the disk of dataLogDir and CPU limits",
                             TAKEOVER_TIMEOUT.as_millis()
                         );
-                        shift
+                        state
                     }
                     None => return Ok(()),
                 },
             };
-            if let Some(shift) = take_turns(&handoff, shift, is_standby)? {
+            if let Some(state) = take_turns(&handoff, state, is_standby)? {
                 handoff.end();
-                return shift.pipeline.end();
+                return state.pipeline.end();
             }
         }
     }
 }
 
-/// Takes turns until there are no more, and returns the pipeline; `None` if the other thread has gone on with it.
+/// Runs turns until shutdown, and returns the pipeline. Returns `None` if the other thread has taken over.
 fn take_turns(
-    handoff: &Handoff<Box<Shift>>,
-    mut shift: Box<Shift>,
+    handoff: &Handoff<Box<LoopState>>,
+    mut state: Box<LoopState>,
     is_standby: bool,
-) -> Result<Option<Box<Shift>>, LogFailure> {
+) -> Result<Option<Box<LoopState>>, LogFailure> {
     loop {
-        let work = shift.pipeline.work(&shift.stop)?;
-        if let Some(due) = shift.pipeline.owners.log.take_due() {
-            shift.pipeline.owners.context.counters.activity.go_on(Doing::Writing);
-            handoff.leave(shift);
+        let work = state.pipeline.work(&state.stop)?;
+        if let Some(due) = state.pipeline.owners.log.take_due() {
+            state.pipeline.owners.context.counters.activity.go_on(Doing::Writing);
+            handoff.park(state);
             if is_standby {
                 handoff.changed.notify_all();
             }
@@ -208,13 +208,13 @@ fn take_turns(
             // The other thread may have parked the pipeline for a write of its own. That thread then becomes the
             // standby.
             let Some(back) = handoff.take_back() else { return Ok(None) };
-            shift = back;
+            state = back;
             continue;
         }
         match work {
             Work::Busy => {}
-            Work::Idle => shift.pipeline.wait(&shift.bell, &shift.stop),
-            Work::Stopped => return Ok(Some(shift)),
+            Work::Idle => state.pipeline.wait(&state.bell, &state.stop),
+            Work::Stopped => return Ok(Some(state)),
         }
     }
 }
@@ -227,13 +227,13 @@ mod tests {
     #[test]
     fn standby_takes_over_from_blocked_thread() {
         let handoff = Handoff::new();
-        handoff.leave(1);
-        assert_eq!(handoff.take_back(), Some(1), "it was in time");
-        handoff.leave(2);
+        handoff.park(1);
+        assert_eq!(handoff.take_back(), Some(1), "the write ended in time");
+        handoff.park(2);
         assert_eq!(handoff.stand_by(Duration::ZERO), Some(2));
-        assert_eq!(handoff.take_back(), None, "the other one has it");
-        handoff.leave(3);
-        assert_eq!(handoff.take_back(), Some(3), "and comes back to it");
+        assert_eq!(handoff.take_back(), None, "the standby thread has taken over");
+        handoff.park(3);
+        assert_eq!(handoff.take_back(), Some(3), "a later write is taken back again");
         handoff.end();
         assert_eq!(handoff.stand_by(Duration::MAX), None);
         assert_eq!(handoff.take_back(), None);
@@ -246,14 +246,14 @@ mod tests {
         let timeout = Duration::from_millis(20);
         std::thread::scope(|scope| {
             let other = scope.spawn(|| handoff.stand_by(timeout));
-            let left = Instant::now();
-            handoff.leave(());
+            let parked = Instant::now();
+            handoff.park(());
             assert_eq!(other.join().expect("no panic"), Some(()));
-            assert!(left.elapsed() >= timeout);
+            assert!(parked.elapsed() >= timeout);
         });
     }
 
-    /// Danger: after a quiet time, a write can hang for seconds before the standby thread looks.
+    /// Danger: after an idle period, a write can hang for seconds before the standby thread polls.
     #[test]
     fn write_wakes_an_idle_standby_thread() {
         let is_prompt = || {
@@ -261,14 +261,14 @@ mod tests {
             std::thread::scope(|scope| {
                 let other = scope.spawn(|| handoff.stand_by(TAKEOVER_TIMEOUT));
                 assert!((0..6000).any(|_| {
-                    // Sleeps between two looks, because nothing announces that the thread is idle.
+                    // Polls, because nothing signals that the thread is idle.
                     std::thread::sleep(Duration::from_millis(10));
                     handoff.is_idle.load(Relaxed)
                 }));
-                let left = Instant::now();
-                handoff.leave(());
+                let parked = Instant::now();
+                handoff.park(());
                 assert_eq!(other.join().expect("no panic"), Some(()));
-                left.elapsed() < IDLE_TIMEOUT / 2
+                parked.elapsed() < IDLE_TIMEOUT / 2
             })
         };
         // A busy machine can only delay an attempt.

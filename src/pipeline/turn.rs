@@ -15,8 +15,9 @@
 //!    work in parallel. Each flush takes all buffered records: group commit without a timer. The client cores
 //!    get the remaining answers.
 //!
-//! The next turn begins with the end of that flush: acknowledgements and commits leave at once. With nothing to do the thread
-//! sleeps until its bell rings, or busy-polls for a moment if work is expected soon ([`Expectation`]).
+//! The next turn begins when that flush ends, so acknowledgements and commits leave at once. Without work,
+//! the thread sleeps until its eventfd (the **doorbell**) is signalled. If work is expected soon, it first
+//! busy-polls briefly ([`Expectation`]).
 //!
 //! The disk operations of a role change (truncation, snapshot installation, epoch files) block the pipeline: no client
 //! is served then, and no other event may intervene. Helper threads receive a leader's snapshot and read the files for
@@ -50,10 +51,10 @@ use zkfast_tree::{Tree, prefetch_bytes};
 use zkfast_wire::{OpCode, SessionId, Zxid};
 use zkfast_zab::{Event, ROLLOVER_MARGIN, SUSPENSION_MS_MAX};
 
-/// Longest sleep of the thread that the pipeline is on, unless it is idle. It bounds how late a tick can be.
+/// The longest sleep of the pipeline's thread, unless it is idle. It bounds how late a tick can be.
 pub(crate) const SLEEP_MAX: Duration = Duration::from_millis(50);
 
-/// The longest sleep while the pipeline waits for a reader. A reader rings no bell when it has caught up.
+/// The longest sleep while the pipeline waits for a reader. A reader does not signal its progress.
 const READER_POLL: Duration = Duration::from_millis(2);
 
 /// How long a stopping member waits for requests in flight. Without a quorum they never complete.
@@ -74,8 +75,8 @@ pub enum Work {
 }
 
 /// The source of the pipeline's wake-ups.
-pub(crate) enum Bell {
-    /// A standalone server waits only for its bell.
+pub(crate) enum WakeSource {
+    /// A standalone server waits only for its doorbell.
     Alone(Sleeper),
     /// A member of an ensemble waits for its links, too.
     Member(BellEnd),
@@ -87,14 +88,14 @@ pub(super) struct Schedule {
     next_tick_ms: u64,
     /// Set during shutdown: a member's deadline for the requests in flight.
     stop_by_ms: Option<u64>,
-    /// This server was the leader, and hands over before it stops.
+    /// Whether this server was the leader, and hands over before it stops.
     hands_over: bool,
     expectation: Expectation,
     pub(super) meter: TurnMeter,
     pause_timer: PauseTimer,
     /// The session of the last write. The pipeline busy-polls only while a single client writes.
     last_writer: SessionId,
-    /// Core with which the next drain starts, so that none is always last.
+    /// The client core whose lane is drained first in the next turn, so that no core is always last.
     first_core: usize,
     /// Whether this server's clients come before the learners. It flips when a turn had room for only one of
     /// the two.
@@ -151,8 +152,8 @@ impl<F: LogDisk> Pipeline<F> {
         self.deliver_queued();
     }
 
-    /// One turn, and the tick that is due before it. A thread that also runs a client core (`--cores 1`) takes turns itself,
-    /// then calls [`Self::send_stop`] and [`Self::finish`].
+    /// Runs the tick, if one is due, and one turn. A thread that also runs a client core (`--cores 1`) calls
+    /// this itself, and at the end [`Self::send_stop`] and [`Self::finish`].
     ///
     /// # Errors
     /// If the log failed: the process must end, because nothing may be acknowledged any more.
@@ -177,13 +178,13 @@ impl<F: LogDisk> Pipeline<F> {
             self.reload(&cfg);
             self.reloads.confirm();
         }
-        let stops = stop.is_raised();
-        if stops && self.schedule.stop_by_ms.is_none() {
+        let is_stopping = stop.is_raised();
+        if is_stopping && self.schedule.stop_by_ms.is_none() {
             self.begin_stop(now_ms);
         }
-        let is_busy = self.turn(!stops)?;
-        self.readiness.publish(&self.owners, &self.role, stops);
-        if stops && self.is_over(now_ms) {
+        let is_busy = self.turn(!is_stopping)?;
+        self.readiness.publish(&self.owners, &self.role, is_stopping);
+        if is_stopping && self.is_stop_complete(now_ms) {
             return Ok(Work::Stopped);
         }
         let are_reads_paused = self.peers.as_ref().is_some_and(|peers| peers.are_reads_paused());
@@ -191,14 +192,13 @@ impl<F: LogDisk> Pipeline<F> {
             return Ok(Work::Busy);
         }
         self.owners.log.arm_wake(self.stalled_reader().is_none())?;
-        if !stops {
+        if !is_stopping {
             self.plan_sleep(now_ms);
         }
         Ok(Work::Idle)
     }
 
-    /// One turn, in the steps that the head of this file lists; whether anything was done, or there is more
-    /// to do.
+    /// Runs the steps in this file's header. Returns whether the turn had work, or has left some.
     fn turn(&mut self, takes_submissions: bool) -> Result<bool, LogFailure> {
         self.owners.context.read_clocks();
         let mut is_busy = self.commit_flushed()?;
@@ -219,8 +219,8 @@ impl<F: LogDisk> Pipeline<F> {
         Ok(is_busy || self.owners.log.has_backlog() && !self.is_writing())
     }
 
-    /// Turns a completed flush into commits, and sends the answers and packets that follow from it; whether
-    /// one had completed.
+    /// Turns a completed flush into commits, and sends the answers and packets that follow from it. Returns
+    /// whether a flush had completed.
     fn commit_flushed(&mut self) -> Result<bool, LogFailure> {
         let Some(zxid) = self.owners.log.poll(self.owners.context.now_ms)? else { return Ok(false) };
         if let Some(peers) = &mut self.peers {
@@ -238,14 +238,14 @@ impl<F: LogDisk> Pipeline<F> {
         Ok(true)
     }
 
-    /// Checks the progress of the client cores and the helpers, and takes the cores' touches; whether a
-    /// delayed delivery entered its lane.
+    /// Checks the progress of the client cores and the helpers, and takes the cores' touches. Returns whether
+    /// a delayed delivery entered its lane.
     #[inline]
     fn watch_readers(&mut self) -> bool {
         let owners = &mut self.owners;
         let state = &owners.store.state;
         let is_busy =
-            owners.clients.fanout.watch_cores(state.tree(), state.applied_bytes(), owners.context.now_ms);
+            owners.clients.fanout.watch_cores(state.tree(), state.applied_bytes, owners.context.now_ms);
         self.role.take_touches(owners);
         owners.store.state.watch_helpers(&owners.context);
         is_busy
@@ -264,7 +264,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.watch_link_queues();
     }
 
-    /// Orders the server's own transactions, then orders or forwards requests; whether there were any.
+    /// Orders the server's own transactions, then orders or forwards requests. Returns whether it had work.
     #[inline]
     fn order_writes(&mut self, takes_submissions: bool) -> bool {
         let pause = self.pause();
@@ -272,14 +272,14 @@ impl<F: LogDisk> Pipeline<F> {
         if pause.is_some() {
             return false;
         }
-        let mut any = false;
+        let mut has_work = false;
         // A stopping server starts no transactions of its own, either.
         if takes_submissions {
-            any |= self.expire_sessions();
-            any |= self.reap();
+            has_work |= self.expire_sessions();
+            has_work |= self.reap();
         }
-        any |= self.take_requests(takes_submissions);
-        any
+        has_work |= self.take_requests(takes_submissions);
+        has_work
     }
 
     /// Passes the output of this turn to the sockets, the log and the client cores, in that order.
@@ -321,9 +321,8 @@ impl<F: LogDisk> Pipeline<F> {
         if role.is_established() && owners.store.state.snapshots.is_due_again() {
             owners.store.state.take_snapshot();
         }
-        owners.store.state.report_quota();
-        owners.store.state.report_used_up_counters(owners.context.now_ms);
-        // Cores that no transaction has concerned advance their views now, which frees old versions.
+        owners.store.state.report_refusals(owners.context.now_ms);
+        // Idle cores advance their views now, which frees old versions.
         owners.clients.fanout.wake_all();
     }
 
@@ -346,7 +345,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    /// Hands the records of this turn to the disk.
+    /// Passes this turn's records to the disk.
     fn write_log(&mut self) -> Result<(), LogFailure> {
         let Self { owners, role, peers, .. } = self;
         owners.log.append_backlog();
@@ -355,16 +354,12 @@ impl<F: LogDisk> Pipeline<F> {
         if peers.batching.is_flush_due(owners) {
             owners.log.flush()?;
         }
+        let Owners { context, log, store, .. } = owners;
         if role.is_leader() {
-            let node = owners.store.replication.node();
-            peers
-                .slow
-                .time_disk([node.appended(), node.committed(), owners.log.durable()], owners.context.now_ms);
+            let node = store.replication.node();
+            peers.slow.time_disk([node.appended(), node.committed(), log.durable()], context.now_ms);
         }
-        peers.history.trim(
-            owners.log.durable().min(owners.store.state.last_applied()),
-            owners.context.budget.history_bytes(),
-        );
+        peers.history.trim(log.durable().min(store.state.last_applied()), context.budget.history_bytes());
         Ok(())
     }
 
@@ -409,49 +404,52 @@ impl<F: LogDisk> Pipeline<F> {
         !self.owners.clients.held.is_empty() || self.owners.clients.fanout.has_submissions()
     }
 
-    /// Takes requests of learners and, if `takes_own`, of the own clients; whether there were any.
+    /// Takes the requests of learners and, if `takes_own`, of local clients. Returns whether it took any.
     fn take_requests(&mut self, takes_own: bool) -> bool {
         let is_own_first = self.schedule.is_own_first;
-        let mut any = is_own_first && takes_own && self.drain_submissions();
-        any |= self.order_forwarded();
-        any |= !is_own_first && takes_own && self.drain_submissions();
-        self.schedule.is_own_first ^= any && self.is_paused();
-        any
+        let mut has_work = is_own_first && takes_own && self.drain_submissions();
+        has_work |= self.order_forwarded();
+        has_work |= !is_own_first && takes_own && self.drain_submissions();
+        self.schedule.is_own_first ^= has_work && self.is_paused();
+        has_work
     }
 
-    /// Takes a bounded amount of work from the lanes, from each core in turn; whether there were any.
+    /// Takes a bounded amount of work from each core's lane. Returns whether there was any.
     fn drain_submissions(&mut self) -> bool {
         self.roll_over();
-        let mut left = limits::SUBMITS_PER_TURN;
+        let mut work_left = limits::SUBMITS_PER_TURN;
         // Requests held from the last epoch precede those in the lanes.
-        while left > 0 && !self.is_paused() && self.role.submit_held(&mut self.owners) {
+        while work_left > 0 && !self.is_paused() && self.role.submit_held(&mut self.owners) {
             self.settle();
-            left -= 1;
+            work_left -= 1;
         }
         if !self.owners.clients.held.is_empty() {
-            return left < limits::SUBMITS_PER_TURN;
+            return work_left < limits::SUBMITS_PER_TURN;
         }
         let group_max = self.group_work_max();
         // Each core gets an equal part, so that a busy one cannot keep the others waiting.
         let (cores, first) = (self.owners.clients.fanout.core_count(), self.schedule.first_core);
-        let work_per_core = left.div_ceil(cores);
-        let mut any = left < limits::SUBMITS_PER_TURN;
+        let work_per_core = work_left.div_ceil(cores);
+        let mut has_work = work_left < limits::SUBMITS_PER_TURN;
         for core in (first..cores).chain(0..first) {
-            let mut own = work_per_core.min(left);
-            // The check for a backlog looks at every core, so idle cores skip it.
-            while own > 0
+            let mut core_work_left = work_per_core.min(work_left);
+            // `is_paused` checks every core, so it is skipped for an empty lane.
+            while core_work_left > 0
                 && self.owners.clients.fanout.has_submissions_of(core)
                 && !self.is_paused()
-                && let work @ 1.. = self.submit_group(core, own.min(group_max))
+                && let work @ 1.. = self.submit_group(core, core_work_left.min(group_max))
             {
-                (own, left, any) = (own.saturating_sub(work), left.saturating_sub(work), true);
+                core_work_left = core_work_left.saturating_sub(work);
+                work_left = work_left.saturating_sub(work);
+                has_work = true;
                 self.schedule.first_core = (core + 1) % cores;
             }
         }
-        any
+        has_work
     }
 
-    /// A group is submitted whole, and near the end of an epoch's counter only one more zxid may be left.
+    /// The most work in one group. A group is submitted whole, so near the end of an epoch's zxids it has
+    /// only one request.
     fn group_work_max(&self) -> usize {
         let next = self.owners.store.replication.node().next_zxid();
         if next.is_some_and(|next| next.counter() > u32::MAX - ROLLOVER_MARGIN) {
@@ -461,7 +459,8 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    /// Submits some of a core's submissions, whose znodes are prefetched together, until they make `work_max`; returns their work.
+    /// Submits a **group**: consecutive submissions of one core, whose znodes are prefetched together. The
+    /// group ends when its [work](work_of) reaches `work_max`. Returns that work.
     fn submit_group(&mut self, core: usize, work_max: usize) -> usize {
         let (mut group, mut work) = (std::mem::take(&mut self.schedule.group), 0);
         while work < work_max
@@ -523,8 +522,8 @@ impl<F: LogDisk> Pipeline<F> {
         work > 0
     }
 
-    /// Closes sessions whose deadline has passed, a bounded number a turn, so that a storm of expiries does not stall the others;
-    /// whether there were any.
+    /// Closes sessions whose deadline has passed, and returns whether there were any. The number in a turn is
+    /// bounded, so that mass expiry does not stall the other clients.
     pub(super) fn expire_sessions(&mut self) -> bool {
         let is_due = self.owners.clients.sessions.is_expiring() && self.role.is_leader() && !self.is_paused();
         if !is_due || !self.role.take_all_touches(&mut self.owners) {
@@ -556,7 +555,7 @@ impl<F: LogDisk> Pipeline<F> {
             return false;
         }
         self.reaper.search(self.owners.store.state.tree(), wall_ms);
-        let mut any = false;
+        let mut has_work = false;
         while self.reaper.has_due() && !self.is_paused() && self.reaper.may_delete(wall_ms) {
             self.roll_over();
             if self.owners.store.replication.node().next_zxid().is_none()
@@ -569,10 +568,10 @@ impl<F: LogDisk> Pipeline<F> {
             {
                 leader.reap(&self.owners.context, &mut self.owners.store, &path);
                 self.settle();
-                any = true;
+                has_work = true;
             }
         }
-        any || self.reaper.is_searching()
+        has_work || self.reaper.is_searching()
     }
 
     /// Starts the next epoch when a standalone server's counter is used up and nothing is pending. A member
@@ -598,7 +597,8 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    /// The turn while a reader is stalled: checks whether an evicted core runs again, and drops that core's requests.
+    /// Replaces the turn while a reader is stalled. It checks whether an evicted core runs again, and drops
+    /// that core's requests.
     fn wait_for_reader(&mut self) {
         for core in 0..self.owners.clients.fanout.core_count() {
             while self.owners.clients.fanout.is_evicted(core)
@@ -616,8 +616,8 @@ impl<F: LogDisk> Pipeline<F> {
 
     // Sleeping
 
-    /// The last check before sleeping: whether there is no work until the bell rings or the next tick. It
-    /// ignores a finished flush, because the kernel rings the bell for that, however early the flush ends.
+    /// The last check before sleeping: whether there is no work until the doorbell rings or the next tick is
+    /// due. A finished flush is ignored, because it always rings the doorbell, however early it ends.
     pub fn may_sleep(&self, stop: &StopFlag) -> bool {
         (!self.has_own_requests() || self.is_paused())
             && !self.owners.clients.fanout.can_push_overflow()
@@ -647,7 +647,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Sleeps until there is work, after busy-polling for it if that is expected soon.
-    pub(super) fn wait(&mut self, bell: &Bell, stop: &StopFlag) {
+    pub(super) fn wait(&mut self, bell: &WakeSource, stop: &StopFlag) {
         let context = &self.owners.context;
         context.counters.activity.go_on(Doing::Asleep);
         if !context.options.busy_polls {
@@ -655,7 +655,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
         let clock = context.clock;
         let begun_ns = clock.now_ns();
-        // A flush that a helper writes rings the bell when it is over, which polling would not notice.
+        // A flush that a helper writes rings the doorbell when it is over, which polling would not notice.
         if self.schedule.expectation.is_soon() && !self.is_writing() && self.polls_for_work(begun_ns, stop) {
             return;
         }
@@ -663,7 +663,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.schedule.expectation.slept(clock.now_ns() - begun_ns);
     }
 
-    /// Busy-polls for a moment; whether there is work.
+    /// Busy-polls briefly. Returns whether work has arrived.
     fn polls_for_work(&mut self, begun_ns: u64, stop: &StopFlag) -> bool {
         while self.may_sleep(stop) {
             if self.owners.context.clock.now_ns() - begun_ns >= POLL_NS_MAX {
@@ -676,14 +676,15 @@ impl<F: LogDisk> Pipeline<F> {
         true
     }
 
-    fn sleep(&mut self, bell: &Bell, stop: &StopFlag) {
+    fn sleep(&mut self, bell: &WakeSource, stop: &StopFlag) {
         let bell = match bell {
-            Bell::Alone(sleeper) => {
-                // A new write could not reach the log any sooner. A member has to send it on at once.
+            WakeSource::Alone(sleeper) => {
+                // During a flush, a new write need not wake the thread: it could not reach the log any
+                // sooner. A member, in contrast, must send it to the other servers at once.
                 sleeper.set_dozing(self.is_writing() && !self.owners.log.is_starved());
                 return sleeper.sleep(self.sleep_limit(), || self.may_sleep(stop));
             }
-            Bell::Member(bell) => bell,
+            WakeSource::Member(bell) => bell,
         };
         if self.peers.as_mut().is_some_and(|peers| peers.sleep_if_paused()) {
             return;
@@ -706,7 +707,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Whether a stopping server has answered all admitted requests, and has a successor if it was the
     /// leader.
-    fn is_over(&self, now_ms: u64) -> bool {
+    fn is_stop_complete(&self, now_ms: u64) -> bool {
         let (owners, by_ms) = (&self.owners, self.schedule.stop_by_ms.unwrap_or(now_ms));
         if owners.store.replication.node().leader().is_handing_over() && now_ms < by_ms {
             return false;
@@ -732,7 +733,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.owners.clients.fanout.push_batch(self.owners.store.state.tree());
         let begun = Instant::now();
         while !self.send_stop() && begun.elapsed() < STOP_CORES_TIMEOUT {
-            // A core whose lane is full is working it off.
+            // A core whose lane is full is still draining it.
             std::thread::yield_now();
         }
         self.finish()
@@ -751,7 +752,8 @@ impl<F: LogDisk> Pipeline<F> {
             peers.close(&owners.context, &owners.store.replication, owners.log.durable());
         }
         owners.log.settle()?;
-        // Only now, because a start takes a shorter log for damage. A standalone server may join an ensemble later.
+        // The committed zxid is stored after the flush, because a start treats a log that ends before it as
+        // damaged. A standalone server stores it too: it may join an ensemble later.
         if let committed @ Zxid(1..) = storable(&owners.store.replication, owners.log.durable()) {
             store_committed(&owners.context.options.dirs.snapshots, committed);
         }

@@ -5,7 +5,7 @@ use zkfast_config::{Config, access::Logins, tls::ClientAuth};
 use zkfast_tls::Opening;
 
 /// Logs the weakest authentication that each port accepts.
-pub(super) fn log_requirements(cfg: &Config, entrances: &[ClientPort], logins: Option<&Logins>) {
+pub(super) fn log_requirements(cfg: &Config, ports: &[ClientPort], logins: Option<&Logins>) {
     let enforced = &cfg.protection.enforced_schemes;
     // The schemes `ip` and `digest` accept every client.
     let is_open =
@@ -13,16 +13,16 @@ pub(super) fn log_requirements(cfg: &Config, entrances: &[ClientPort], logins: O
     let mechanism =
         logins.map(|logins| if logins.acceptor.is_kerberos() { "Kerberos" } else { "DIGEST-MD5" });
     let mechanism = mechanism.map(|name| format!("; SASL with {name}")).unwrap_or_default();
-    for entrance in entrances {
-        let Ok(address) = entrance.listener.local_addr() else { continue };
-        let speech = match entrance.opening {
+    for port in ports {
+        let Ok(address) = port.listener.local_addr() else { continue };
+        let transport = match port.opening {
             None => "plain text",
             Some(Opening::Either) => "plain text or TLS",
             Some(Opening::Secure) => "TLS",
         };
         let needs_certificate =
-            entrance.opening == Some(Opening::Secure) && cfg.tls.keys.client_auth == ClientAuth::Need;
-        let proof = match (needs_certificate, is_open) {
+            port.opening == Some(Opening::Secure) && cfg.tls.keys.client_auth == ClientAuth::Need;
+        let requirement = match (needs_certificate, is_open) {
             (false, true) => "no authentication".to_owned(),
             (false, false) => format!("{} required", enforced.join(" or ")),
             (true, false) if !cfg.protection.enforces("x509") => "certificate and sasl required".to_owned(),
@@ -33,6 +33,6 @@ pub(super) fn log_requirements(cfg: &Config, entrances: &[ClientPort], logins: O
             ip if ip.is_loopback() => "this machine only".to_owned(),
             ip => format!("address {ip}"),
         };
-        log::info!("clients: {speech}, {proof}, {reach} (port {}{mechanism})", address.port());
+        log::info!("clients: {transport}, {requirement}, {reach} (port {}{mechanism})", address.port());
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct ServerParts {
 /// Starts the configured HTTP listeners. A failure is logged, and does not affect ZooKeeper clients.
 pub(super) fn serve_http(cfg: &Config, dirs: &DataDirs, parts: ServerParts) -> Option<Admin> {
     let ServerParts { registry, cores, reloads, .. } = parts;
-    // Never plain text in place of TLS.
+    // If TLS cannot be set up, the port stays closed. It never falls back to plain text.
     let (server, (credentials, quorum_trust)) = match credentials(cfg) {
         Ok(credentials) => (&cfg.admin.server, credentials),
         Err(error) => {
@@ -61,7 +61,7 @@ pub(super) fn serve_http(cfg: &Config, dirs: &DataDirs, parts: ServerParts) -> O
     LocalLogin::remove(&cfg.data_dir);
     let (admin, login) = server.as_ref().and_then(|wanted| open_admin_server(cfg, &registry, wanted)).unzip();
     let login = login.flatten();
-    // A container's terminal is its log.
+    // The password goes only to a user's terminal. In a container, which sets this variable, that is the log.
     let is_private = !parts.is_embedded && env::var_os("ZKFAST_DEFAULT_FLAGS").is_none();
     if let Some(login) = login.as_ref().filter(|_| is_private && io::stderr().is_terminal()) {
         let _ = writeln!(io::stderr(), "{}", login.console_line());
@@ -148,9 +148,9 @@ fn warn_of_missing_login(cfg: &Config, error: &io::Error) {
 }
 
 fn open_metrics(cfg: &Config, wanted: &HttpAddress, key: &str, https: Https) -> Option<TcpListener> {
-    const WHAT: &str = "metrics for Prometheus";
-    let listener = bind(cfg, wanted, WHAT, key)?;
-    log_url(WHAT, https, listener.local_addr().ok()?, "/metrics");
+    const SERVICE: &str = "metrics for Prometheus";
+    let listener = bind(cfg, wanted, SERVICE, key)?;
+    log_url(SERVICE, https, listener.local_addr().ok()?, "/metrics");
     Some(listener)
 }
 
@@ -182,11 +182,11 @@ fn identify(cfg: &Config, login: Option<LocalLogin>) -> Identify {
     Box::new(move |scheme, data, caller| match (scheme, data) {
         ("digest", Some(credentials)) if protection.digest_enabled => {
             let id = digest_identity(credentials, protection.digest_algorithm);
-            let more = super_digest
+            let extra = super_digest
                 .iter()
                 .any(|own| own.as_bytes().ct_eq(id.as_bytes()).into())
                 .then_some(Id::new("super", ""));
-            Some(more.into_iter().chain([Id { scheme: "digest".into(), id: id.into() }]).collect())
+            Some(extra.into_iter().chain([Id { scheme: "digest".into(), id: id.into() }]).collect())
         }
         (local_login::SCHEME, Some(password)) => {
             bool::from(login.as_ref()?.password.as_bytes().ct_eq(password)).then(local_login::identities)
@@ -194,8 +194,8 @@ fn identify(cfg: &Config, login: Option<LocalLogin>) -> Identify {
         ("ip", _) => Some(vec![Id::of_address(caller.peer.ip())]),
         ("x509", _) => {
             let own = Id { scheme: "x509".into(), id: caller.subject.clone()?.into() };
-            let more = (super_subject == caller.subject).then_some(Id::new("super", ""));
-            Some(more.into_iter().chain([own]).collect())
+            let extra = (super_subject == caller.subject).then_some(Id::new("super", ""));
+            Some(extra.into_iter().chain([own]).collect())
         }
         _ => None,
     })
@@ -203,17 +203,17 @@ fn identify(cfg: &Config, login: Option<LocalLogin>) -> Identify {
 
 /// Sends the request to the first client core that accepts it. Returns false if none does.
 fn inquire(cores: &[(ClientInbox, Doorbell)], inquiry: &Inquiry) -> bool {
-    let taker = cores.iter().find(|(arrivals, _)| arrivals.inquire(inquiry));
-    taker.inspect(|(_, doorbell)| doorbell.ring()).is_some()
+    let accepting_core = cores.iter().find(|(inbox, _)| inbox.inquire(inquiry));
+    accepting_core.inspect(|(_, doorbell)| doorbell.ring()).is_some()
 }
 
 fn scheme(https: Https) -> &'static str {
     if https == Https::Off { "http" } else { "https" }
 }
 
-fn log_url(what: &str, https: Https, address: SocketAddr, path: &str) {
-    let more = if https == Https::Offered { " and in plain HTTP" } else { "" };
-    log::info!("{what}: {}://{address}{path}{more}", scheme(https));
+fn log_url(service: &str, https: Https, address: SocketAddr, path: &str) {
+    let extra = if https == Https::Offered { " and in plain HTTP" } else { "" };
+    log::info!("{service}: {}://{address}{path}{extra}", scheme(https));
 }
 
 /// Logs a URL of the console that a browser on this host can open.
@@ -226,26 +226,18 @@ fn log_console(cfg: &Config, address: SocketAddr) {
     }
 }
 
-fn bind(cfg: &Config, wanted: &HttpAddress, what: &str, key: &str) -> Option<TcpListener> {
+fn bind(cfg: &Config, wanted: &HttpAddress, service: &str, key: &str) -> Option<TcpListener> {
     let address = match &wanted.host {
         Some(host) => address::named(&cfg.listen, host, wanted.port),
         None => Ok((Ipv4Addr::LOCALHOST, wanted.port).into()),
     };
     let opened = address
         .and_then(|address| address::listen(address, -1).map_err(|error| format!("{address}: {error}")));
-    match opened {
-        Ok(listener) => Some(listener),
-        Err(reason) if wanted.is_asked_for => {
-            log::error!(
-                "no {what}, because {reason}. Clients are served without it; {key} names another port"
-            );
-            None
-        }
-        Err(reason) => {
-            log::info!(
-                "no {what}, because {reason}; {key} names another port, admin.enableServer=false asks for none"
-            );
-            None
-        }
-    }
+    let log_failure = |reason: &String| match wanted.is_asked_for {
+        true => log::error!("no {service}, because {reason}. Clients are served without it; {key} names another port"),
+        false => log::info!(
+            "no {service}, because {reason}; {key} names another port, admin.enableServer=false asks for none"
+        ),
+    };
+    opened.inspect_err(log_failure).ok()
 }

@@ -22,7 +22,7 @@ pub(crate) fn before_start(options: &ServeOptions) -> Result<(), StartError> {
     storage(options)
 }
 
-/// The part of [`before_start`] that leaves the limits of the process unchanged.
+/// Checks both data directories. An embedded server runs only this part, which changes no process limit.
 pub(super) fn storage(options: &ServeOptions) -> Result<(), StartError> {
     let cfg = &options.cfg;
     lost_data::check_working_directory(cfg)?;

@@ -1,5 +1,5 @@
-//! Follows the container's memory: its limit, which can change in place, and the server's files on a tmpfs.
-//! Other programs in the container cause only a warning.
+//! Tracks the container's memory limit, which can change at run time, and the server's files on a tmpfs,
+//! which count against it. Memory that other programs use in the container causes only a warning.
 //!
 //! A thread of its own reads the cgroup's files, because that takes milliseconds on a large host.
 
@@ -16,6 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 struct Container {
     /// The container's limit, or its absence, from which the server's limit was last derived.
     limit_bytes: Option<Option<u64>>,
+    /// Whether the warning about other programs is logged.
     is_crowded: bool,
 }
 
@@ -76,7 +77,8 @@ impl Container {
     }
 }
 
-/// The part of the server's `used` bytes on a tmpfs that its container cannot hold beside its own limit.
+/// The bytes of the server's tmpfs files (`used`) that count against its `own` limit. The others fit into the
+/// container's memory beyond that limit.
 fn counted_bytes(used: u64, container_bytes: u64, own: MemoryBudget) -> u64 {
     own.limit_bytes().map_or(0, |own| used.saturating_sub(Mark::Full.of(container_bytes.saturating_sub(own))))
 }

@@ -76,7 +76,8 @@ impl EmbeddedServer {
     /// A `dataDir` that is set here is not deleted.
     ///
     /// # Errors
-    /// As [`from_file`](Self::from_file), or a key is a misspelling of a known one. A file would only log a warning for that.
+    /// The errors of [`from_file`](Self::from_file). A misspelt key is an error too, whereas in a file it
+    /// only causes a warning.
     pub fn temporary_with(keys: &[(&str, &str)]) -> Result<Self, Error> {
         let (home, file) = write_temporary(keys).map_err(|error| {
             Error(StartError::new(
@@ -163,7 +164,7 @@ impl EmbeddedServer {
             options.cfg.memory_limit = MemoryLimit::Unlimited;
         }
         if let Some(settings) = &mut options.ensemble {
-            // No limit: the last failed attempt would end the process.
+            // Retry binding without a limit, because the last failed attempt would end the host process.
             settings.keys.bind_tries = 0;
         }
         let is_secure = options.client_address.is_none();
@@ -207,7 +208,7 @@ impl Supervisor {
         let restarter = stopper.clone();
         let mut server = launch(&options, false, &restarter)?;
         let supervise = move || {
-            while server.stop(stops.recv().unwrap_or(StopCause::Host))? == Ended::BeginsAnew {
+            while server.stop(stops.recv().unwrap_or(StopCause::Host))? == Ended::Restarts {
                 server = launch(&options, true, &restarter)
                     .inspect_err(|error| log::error!("cannot restart with the restored state: {error}"))?;
             }

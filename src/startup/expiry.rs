@@ -17,7 +17,8 @@ pub(super) fn report(registry: &Arc<MetricsRegistry>, port: &'static str, creden
     }
 }
 
-/// A key becomes part of a name in `mntr`, so it has only letters, digits and `_`. Of certificates with one key, the earliest counts.
+/// The days until expiry, by metric key. A key becomes part of a name in `mntr`, so it has only letters,
+/// digits and `_`. If certificates share a key, the earliest expiry counts.
 fn by_key(port: &str, certificates: Vec<(String, f64)>) -> BTreeMap<String, f64> {
     let mut all = BTreeMap::new();
     for (subject, days) in certificates {

@@ -1,4 +1,5 @@
-//! Acts on the verdict on a member's files, which `zkfast-host` makes without changing them.
+//! Determines at a member's start how far Zab can trust its files, and updates the marker files.
+//! `zkfast-host` judges the files without changing them, and this file acts on that verdict.
 
 use crate::pipeline::{logged_time, store_committed, store_health};
 use std::path::Path;
@@ -18,14 +19,15 @@ use zkfast_zab::{Health, RecoveredHistory, StartHealth};
 
 pub use zkfast_host::launch::health::{HealthRules, or_empty};
 
-/// With `forceSync=no`, a loss of power may cost the other members the commits of so many milliseconds.
+/// With `forceSync=no`, a power failure may cost the other members the commits of this many milliseconds.
 /// Apache leaves its log to the kernel, which writes it back within 35 s.
 const UNFLUSHED_MS_MAX: i64 = 60_000;
 
-/// Returns the history and epochs for Zab (P31, Q71), without the members, and how far they can be trusted.
+/// Returns the history and the epochs for Zab (P31, Q71), and this member's health. The caller adds the
+/// membership.
 ///
 /// # Errors
-/// Damage that this member must not repair from its peers.
+/// If the files have damage that this member must not repair from its peers.
 pub fn examine(
     (recovered, damage): (&Recovered, Option<RecoveryError>),
     dirs: &DataDirs,
@@ -60,8 +62,9 @@ pub fn examine(
     let last_time_ms = logged_time(dirs, last);
     // A standalone or diverged server may have the only copy of its history, however recent.
     let is_shared = last.epoch() > Epoch(0) && stored != proven::ALL && !diverged::exists(directory);
+    // Without `forceSync`, only older transactions are certain to be on the other members' disks.
     let flushed_everywhere = last_time_ms.filter(|_| !rules.is_durable && is_shared).map(|time_ms| {
-        // The lowest zxid still refuses an empty leader.
+        // At least zxid 1, so that this member still refuses a leader with an empty history.
         last_that_may_be_old(dirs, recovered, time_ms - UNFLUSHED_MS_MAX).max(Zxid(1))
     });
     Ok((
@@ -70,7 +73,7 @@ pub fn examine(
     ))
 }
 
-/// Makes the operator's word outlast the file `initialize`, which counts for one start.
+/// Records that the operator has declared this member new. The file `initialize` lasts for only one start.
 fn forget_membership(directory: &Path, health: Health) -> Result<(), StartError> {
     member_mark::remove(directory).and_then(|()| store_health(directory, health)).map_err(|error| {
         StartError::data_directory(
@@ -80,7 +83,7 @@ fn forget_membership(directory: &Path, health: Health) -> Result<(), StartError>
     })
 }
 
-/// The transaction after which all are known to be later than `time_ms`. The last one must be.
+/// The newest transaction that may be older than `time_ms`. The last transaction must be newer than that.
 ///
 /// The logs lack the transactions that came in a leader's snapshot, or were purged. Those count as old, unless a
 /// znode shows otherwise.
@@ -90,12 +93,12 @@ fn last_that_may_be_old(dirs: &DataDirs, recovered: &Recovered, time_ms: i64) ->
     if Some(unlogged) == old {
         return unlogged;
     }
-    let shown = recovered.tree.first_write_after(old.unwrap_or(Zxid::ZERO), time_ms);
-    shown.map_or(unlogged, |first| unlogged.min(Zxid(first.0 - 1)))
+    let first_recent = recovered.tree.first_write_after(old.unwrap_or(Zxid::ZERO), time_ms);
+    first_recent.map_or(unlogged, |first| unlogged.min(Zxid(first.0 - 1)))
 }
 
-/// The last logged transaction that is not later than `time_ms`, if there is one, and the next logged one, which
-/// is `last` at most. Usually reads one log.
+/// The two logged transactions around `time_ms`: the last one that is not newer, if there is one, and the
+/// next one, which is at most `last`. Usually reads one log.
 fn logged_around(dirs: &DataDirs, last: Zxid, time_ms: i64) -> (Option<Zxid>, Zxid) {
     let (mut old, mut recent) = (None, last);
     for log in dirs.logs().unwrap_or_default().iter().rev() {
@@ -125,8 +128,8 @@ fn predecessor(dirs: &DataDirs, logged: Option<Zxid>, zxid: Zxid) -> Zxid {
     snapshots.filter(|snapshot| *snapshot < zxid).chain(logged).max().unwrap_or(by_number)
 }
 
-/// Replaces a stored committed zxid by which future proposals would count as committed. That zxid may be the
-/// only other sign of a loss, so the health is stored first.
+/// Lowers a stored committed zxid that is beyond the log, because future proposals would count as committed.
+/// That zxid may be the only sign of a loss, so the health is stored first.
 fn lower_committed(directory: &Path, health: Health, committed: Zxid) {
     if store_health(directory, health).is_ok() {
         store_committed(directory, committed);
@@ -135,8 +138,8 @@ fn lower_committed(directory: &Path, health: Health, committed: Zxid) {
 
 /// The last transaction that a leader must have, or this member refuses to follow it.
 fn committed_to_defend(tree: &Tree, committed: Zxid, rules: HealthRules) -> Zxid {
-    // Sessions alone are not worth staying out of an ensemble for. Packages start a standalone server, which
-    // may have seen some.
+    // A tree with only sessions is no reason to refuse a leader. The packages start a standalone server,
+    // which may have logged some sessions.
     if !tree.holds_data() {
         return Zxid::ZERO;
     }
@@ -153,8 +156,8 @@ mod tests {
     use zkfast_tree::TreeConfig;
     use zkfast_zab::Condition;
 
-    /// Danger: a killed standalone server joins an ensemble, and all its later proposals count as committed. Or its mark is taken for
-    /// a log that has lost its end.
+    /// Danger: a killed standalone server joins an ensemble, and all its later proposals count as committed.
+    /// Or its stored zxid `ALL` is mistaken for a log that has lost its end.
     #[test]
     fn mark_of_a_standalone_server_becomes_its_last_zxid() {
         let home = tempfile::tempdir().unwrap();

@@ -3,7 +3,7 @@
 //! A core must never block on a terminal or a pipe. Lines go into a bounded queue; when it is full they are dropped and counted.
 //! A thread that logs an error waits up to 1 s for the write, because the process may be about to exit.
 //!
-//! The shape is Apache's: `2026-11-22 15:47:04,123 [myid:1] - INFO  [thread:module] - text` (row O120), or a JSON object each with
+//! The format is Apache's: `2026-11-22 15:47:04,123 [myid:1] - INFO  [thread:module] - text` (row O120), or a JSON object each with
 //! `ZKFAST_LOG_FORMAT=json`. `logLevel` or `ZKFAST_LOG` sets the least level: error, warn, info (default), debug or trace.
 //!
 //! If standard error is a file, [`reopen`] opens its path again after a log rotation.
@@ -44,12 +44,11 @@ enum Message {
     Reopen,
 }
 
-/// The format of a line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Shape {
-    /// Apache's.
+enum LogFormat {
+    /// Apache's text format.
     Text,
-    /// An object of JSON.
+    /// One JSON object for each line.
     Json,
 }
 
@@ -57,25 +56,25 @@ struct Logger {
     lines: Sender<Message>,
     dropped: &'static AtomicU64,
     my_id: String,
-    shape: Shape,
+    format: LogFormat,
 }
 
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 /// The queue of the writer thread, for [`reopen`].
 static LINES: OnceLock<Sender<Message>> = OnceLock::new();
 
-/// Starts the writing thread and takes all `log` lines of the process from here on. Call it once.
-/// Only a detached server rotates its file: any other file belongs to a supervisor or a user.
+/// Starts the writing thread, and installs the logger of the process. Call it once. Only a detached server
+/// rotates its file: any other file belongs to a supervisor or a user.
 pub(super) fn start(my_id: Option<i64>, is_detached: bool) -> Result<(), StartError> {
     let failed =
         |error: &dyn std::fmt::Display| StartError::new(format!("cannot start logging: {error}"), "");
     let (lines, queue) = bounded(limits::LOG_LINES);
     let file = output_file();
-    let wanted_shape = std::env::var("ZKFAST_LOG_FORMAT").ok();
-    let shape = if wanted_shape.as_deref() == Some("json") { Shape::Json } else { Shape::Text };
+    let wanted_format = std::env::var("ZKFAST_LOG_FORMAT").ok();
+    let format = if wanted_format.as_deref() == Some("json") { LogFormat::Json } else { LogFormat::Text };
     let my_id = my_id.map_or(String::new(), |id| id.to_string());
     let rotation = file.clone().filter(|_| is_detached).map(Rotation::new);
-    let writer = LineWriter { file, rotation, ..LineWriter::new(io::stderr(), my_id.clone(), shape) };
+    let writer = LineWriter { file, rotation, ..LineWriter::new(io::stderr(), my_id.clone(), format) };
     thread::Builder::new()
         .name("log-lines".to_owned())
         .spawn(move || {
@@ -83,19 +82,19 @@ pub(super) fn start(my_id: Option<i64>, is_detached: bool) -> Result<(), StartEr
             writer.run(&queue);
         })
         .map_err(|error| failed(&error))?;
-    let logger = Box::leak(Box::new(Logger { lines: lines.clone(), dropped: &DROPPED, my_id, shape }));
+    let logger = Box::leak(Box::new(Logger { lines: lines.clone(), dropped: &DROPPED, my_id, format }));
     // Set only once, because a process has one logger.
     let _ = LINES.set(lines);
     log::set_logger(logger).map_err(|error| failed(&error))?;
     let wanted = std::env::var("ZKFAST_LOG").ok();
-    let level = level(wanted.as_deref());
+    let level = parse_level(wanted.as_deref());
     set_level(None);
     if let (None, Some(wanted)) = (level, wanted) {
         log::warn!(
             "ZKFAST_LOG={wanted:?} is not a log level; using info. Set it to error, warn, info, debug or trace."
         );
     }
-    if let Some(wanted) = wanted_shape.filter(|wanted| !["json", "text"].contains(&wanted.as_str())) {
+    if let Some(wanted) = wanted_format.filter(|wanted| !["json", "text"].contains(&wanted.as_str())) {
         log::warn!("ZKFAST_LOG_FORMAT={wanted:?} is unknown; lines are text. Write text or json.");
     }
     Ok(())
@@ -104,7 +103,7 @@ pub(super) fn start(my_id: Option<i64>, is_detached: bool) -> Result<(), StartEr
 /// Uses the value of `logLevel`, or else `ZKFAST_LOG`.
 pub(super) fn set_level(configured: Option<&str>) {
     log::set_max_level(
-        level(configured.or(std::env::var("ZKFAST_LOG").ok().as_deref())).unwrap_or(LevelFilter::Info),
+        parse_level(configured.or(std::env::var("ZKFAST_LOG").ok().as_deref())).unwrap_or(LevelFilter::Info),
     );
 }
 
@@ -118,7 +117,7 @@ pub(crate) fn reopen() {
 /// The path of standard error at the start, if it is a file.
 fn output_file() -> Option<PathBuf> {
     let path = fs::read_link(STANDARD_ERROR).ok()?;
-    // Pipes, terminals and files that are gone have names, too.
+    // Pipes, terminals and deleted files have names in /proc too.
     fs::metadata(&path).ok()?.is_file().then_some(path)
 }
 
@@ -137,17 +136,16 @@ fn reopen_file(file: Option<&Path>) {
 /// Logs output that an operator has requested, regardless of the log level. It is never summed up.
 pub(crate) fn log_requested(text: &str) {
     // The `log` macros would filter by level.
-    log::logger().log(
-        &Record::builder()
-            .args(format_args!("{}", text.trim_end()))
-            .target(module_path!())
-            .level(Level::Info)
-            .build(),
-    );
+    log::logger().log(&own_record(Level::Info, format_args!("{}", text.trim_end())));
+}
+
+/// A record of this module that bypasses the `log` macros.
+fn own_record(level: Level, message: std::fmt::Arguments<'_>) -> Record<'_> {
+    Record::builder().args(message).target(module_path!()).level(level).build()
 }
 
 /// Parses a log level; `None` if it is unknown.
-fn level(text: Option<&str>) -> Option<LevelFilter> {
+fn parse_level(text: Option<&str>) -> Option<LevelFilter> {
     text.map_or(Some(LevelFilter::Info), |text| text.parse().ok())
 }
 
@@ -155,7 +153,7 @@ fn level(text: Option<&str>) -> Option<LevelFilter> {
 struct LineWriter<W> {
     out: W,
     my_id: String,
-    shape: Shape,
+    format: LogFormat,
     /// The path of standard error, if it is a file.
     file: Option<PathBuf>,
     rotation: Option<Rotation>,
@@ -163,8 +161,8 @@ struct LineWriter<W> {
 }
 
 impl<W: Write> LineWriter<W> {
-    fn new(out: W, my_id: String, shape: Shape) -> Self {
-        Self { out, my_id, shape, file: None, rotation: None, repeats: Repeats::default() }
+    fn new(out: W, my_id: String, format: LogFormat) -> Self {
+        Self { out, my_id, format, file: None, rotation: None, repeats: Repeats::default() }
     }
 
     /// Writes the queued lines until all senders are dropped.
@@ -201,9 +199,9 @@ impl<W: Write> LineWriter<W> {
         let dropped = DROPPED.swap(0, Relaxed);
         if dropped > 0 {
             let notice = format!("... {dropped} log lines were dropped here: standard error is too slow");
-            let line = match self.shape {
-                Shape::Text => notice,
-                Shape::Json => {
+            let line = match self.format {
+                LogFormat::Text => notice,
+                LogFormat::Json => {
                     JsonLogLine { level: "WARN", message: notice, ..JsonLogLine::default() }.text()
                 }
             };
@@ -213,17 +211,8 @@ impl<W: Write> LineWriter<W> {
 
     fn write_summaries(&mut self, now: Instant, is_flushing: bool) {
         while let Some((level, summary)) = self.repeats.take_summary(now, is_flushing) {
-            let line = format_line(
-                SystemTime::now(),
-                &self.my_id,
-                self.shape,
-                &Record::builder()
-                    .args(format_args!("{summary}"))
-                    .target(module_path!())
-                    .level(level)
-                    .build(),
-            );
-            self.write(&line);
+            let message = format_args!("{summary}");
+            self.write(&format_line(SystemTime::now(), &self.my_id, self.format, &own_record(level, message)));
         }
     }
 
@@ -252,7 +241,7 @@ impl Log for Logger {
         if !self.enabled(record.metadata()) {
             return;
         }
-        let line = format_line(SystemTime::now(), &self.my_id, self.shape, record);
+        let line = format_line(SystemTime::now(), &self.my_id, self.format, record);
         let line = Message::Line(line, site_of(record).map(|site| (site, record.args().to_string())));
         if record.level() == Level::Error {
             if self.lines.send_timeout(line, TIMEOUT).is_ok() {
@@ -295,7 +284,8 @@ struct JsonLogLine<'a> {
 struct LineOrigin<'a> {
     myid: &'a str,
     thread: &'a str,
-    room: &'a str,
+    #[serde(rename = "room")]
+    module: &'a str,
 }
 
 impl JsonLogLine<'_> {
@@ -304,32 +294,32 @@ impl JsonLogLine<'_> {
     }
 }
 
-fn format_line(now: SystemTime, my_id: &str, shape: Shape, record: &Record<'_>) -> String {
+fn format_line(now: SystemTime, my_id: &str, format: LogFormat, record: &Record<'_>) -> String {
     let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let thread = thread::current();
     let thread = thread.name().unwrap_or("unnamed");
-    let room = record.target().rsplit("::").next().unwrap_or_default();
-    if shape == Shape::Json {
+    let module = record.target().rsplit("::").next().unwrap_or_default();
+    if format == LogFormat::Json {
         let line = JsonLogLine {
             time: Some(time_text(since.as_millis() as i64)),
             level: record.level().as_str(),
-            origin: Some(LineOrigin { myid: my_id, thread, room }),
+            origin: Some(LineOrigin { myid: my_id, thread, module }),
             message: record.args().to_string(),
         };
         return line.text() + "\n";
     }
     format!(
-        "{},{:03} [myid:{my_id}] - {:<5} [{}:{room}] - {}\n",
+        "{},{:03} [myid:{my_id}] - {:<5} [{}:{module}] - {}\n",
         date_time(since.as_millis() as i64),
         since.subsec_millis(),
         record.level(),
         thread,
-        indented(&record.args().to_string())
+        escape_message(&record.args().to_string())
     )
 }
 
 /// Escapes a message, so that a client's text cannot forge a log line or control a terminal.
-fn indented(message: &str) -> String {
+fn escape_message(message: &str) -> String {
     let mut text = String::with_capacity(message.len());
     for char in zkfast_config::error::legible(message).chars() {
         match char {
@@ -345,10 +335,10 @@ fn indented(message: &str) -> String {
 mod tests {
     use super::*;
 
-    fn record_line(my_id: &str, target: &str, level: Level, shape: Shape) -> String {
+    fn record_line(my_id: &str, target: &str, level: Level, format: LogFormat) -> String {
         let time = UNIX_EPOCH + Duration::from_millis(1_795_362_424_007);
         let build = |args| {
-            format_line(time, my_id, shape, &Record::builder().args(args).target(target).level(level).build())
+            format_line(time, my_id, format, &Record::builder().args(args).target(target).level(level).build())
         };
         build(format_args!("text with \"quotes\"\nand a second line"))
     }
@@ -356,22 +346,21 @@ mod tests {
     /// O120.
     #[test]
     fn lines_have_apache_s_shape() {
-        let line = record_line("1", "zkfast::clients::handshake", Level::Info, Shape::Text);
+        let line = record_line("1", "zkfast::clients::handshake", Level::Info, LogFormat::Text);
         let (start, end) = line.split_once('[').expect("brackets");
         assert_eq!(start, "2026-11-22 15:47:04,007 ");
         assert!(end.starts_with("myid:1] - INFO  [") && end.contains(":handshake] - text with"), "{line}");
     }
 
-    /// Danger: a collector that collects the lines by program stumbles over one.
-    /// Danger: a name in a certificate or a login writes a line that never happened.
+    /// Danger: a name in a certificate or a login forges a log line, or breaks a log collector's parser.
     #[test]
     fn a_message_forges_no_line() {
-        assert_eq!(indented("CN=a\n2026-01-01 INFO\r\u{1b}[2J"), "CN=a\n\t2026-01-01 INFO\\r\\u{1b}[2J");
+        assert_eq!(escape_message("CN=a\n2026-01-01 INFO\r\u{1b}[2J"), "CN=a\n\t2026-01-01 INFO\\r\\u{1b}[2J");
     }
 
     #[test]
     fn lines_may_be_json() {
-        let line = record_line("1", "zkfast::clients::handshake", Level::Info, Shape::Json);
+        let line = record_line("1", "zkfast::clients::handshake", Level::Info, LogFormat::Json);
         assert_eq!(line.matches('\n').count(), 1, "{line}");
         let line: serde_json::Value = serde_json::from_str(&line).expect("JSON");
         assert_eq!(
@@ -389,7 +378,7 @@ mod tests {
     fn a_reader_that_is_too_slow_costs_lines_and_never_a_wait() {
         let (lines, queue) = bounded(2);
         static LOST: AtomicU64 = AtomicU64::new(0);
-        let logger = Logger { lines, dropped: &LOST, my_id: String::new(), shape: Shape::Text };
+        let logger = Logger { lines, dropped: &LOST, my_id: String::new(), format: LogFormat::Text };
         for _ in 0..5 {
             logger
                 .log(&Record::builder().args(format_args!("x")).target("zkfast").level(Level::Warn).build());
@@ -397,7 +386,7 @@ mod tests {
         assert_eq!(LOST.load(Relaxed), 3);
         drop(logger);
         let mut out = Vec::new();
-        LineWriter::new(&mut out, String::new(), Shape::Text).run(&queue);
+        LineWriter::new(&mut out, String::new(), LogFormat::Text).run(&queue);
         assert_eq!(String::from_utf8(out).expect("text").matches("- x\n").count(), 2);
     }
 
@@ -416,8 +405,8 @@ mod tests {
             }
         }
         let out = Shared(std::sync::Arc::clone(&written));
-        let writer = thread::spawn(move || LineWriter::new(out, String::new(), Shape::Text).run(&queue));
-        let logger = Logger { lines, dropped: &DROPPED, my_id: String::new(), shape: Shape::Text };
+        let writer = thread::spawn(move || LineWriter::new(out, String::new(), LogFormat::Text).run(&queue));
+        let logger = Logger { lines, dropped: &DROPPED, my_id: String::new(), format: LogFormat::Text };
         logger.log(
             &Record::builder().args(format_args!("last words")).target("zkfast").level(Level::Error).build(),
         );
@@ -426,16 +415,16 @@ mod tests {
         writer.join().expect("writer");
     }
 
-    /// Danger: a stranger repeats an error, and each one is written or gets a summary of its own.
+    /// Danger: a client causes an error repeatedly, and each one is written or gets a summary of its own.
     #[test]
     fn repeated_errors_are_summed_up() {
         let (lines, queue) = bounded(16);
         let writer = thread::spawn(move || {
             let mut out = Vec::new();
-            LineWriter::new(&mut out, String::new(), Shape::Json).run(&queue);
+            LineWriter::new(&mut out, String::new(), LogFormat::Json).run(&queue);
             String::from_utf8(out).expect("text")
         });
-        let logger = Logger { lines, dropped: &DROPPED, my_id: String::new(), shape: Shape::Json };
+        let logger = Logger { lines, dropped: &DROPPED, my_id: String::new(), format: LogFormat::Json };
         for _ in 0..70 {
             logger.log(
                 &Record::builder()
@@ -456,8 +445,8 @@ mod tests {
 
     #[test]
     fn the_level_can_be_chosen() {
-        assert_eq!(level(None), Some(LevelFilter::Info));
-        assert_eq!(level(Some("debug")), Some(LevelFilter::Debug));
-        assert_eq!(level(Some("nonsense")), None);
+        assert_eq!(parse_level(None), Some(LevelFilter::Info));
+        assert_eq!(parse_level(Some("debug")), Some(LevelFilter::Debug));
+        assert_eq!(parse_level(Some("nonsense")), None);
     }
 }

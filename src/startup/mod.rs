@@ -32,7 +32,7 @@ pub use command::run;
 /// The value of [`admin::RESTORED`] in a server of `zkfast start`, which must go on rotating its log.
 const WAS_DETACHED: &str = "detached";
 
-/// Hands the commit and the date from `build.rs` down to the crates that report the version.
+/// Passes the commit and the date from `build.rs` to the crates that report the version.
 pub fn set_version() {
     zkfast_config::version::set_build(
         env!("ZKFAST_COMMIT"),
@@ -51,13 +51,13 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
         detached::detach();
     }
     options.log_dir = environment.path("ZOO_LOG_DIR");
-    // Before the first thread is spawned.
+    // This must precede the first thread, which inherits the signal mask.
     signals::block();
     crate::runtime::memory::spare_address_space();
     let is_detached =
         arguments.detached || std::env::var_os(admin::RESTORED).is_some_and(|value| value == WAS_DETACHED);
     logger::start(options.cfg.server_id.map(|id| id.0), is_detached)?;
-    let place =
+    let source =
         options.cfg.file.as_deref().map_or("configuration".to_owned(), |file| file.display().to_string());
     let ignored = zkfast_host::switch::ignored_flags(&flags);
     let unread = zkfast_host::switch::unread_variables(&flags);
@@ -65,7 +65,7 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
         log::warn!(target: "zkfast::command", "{warning}");
     }
     for warning in &options.cfg.warnings {
-        log::warn!(target: "zkfast::command", "{place}: {warning}");
+        log::warn!(target: "zkfast::command", "{source}: {warning}");
     }
     // Fewer cores need no action, and one command line should suit machines of any size.
     if let Some(notice) = &options.notice {
@@ -74,7 +74,7 @@ fn run_server(arguments: &Arguments) -> Result<ExitCode, StartError> {
     kerberos::check(&options.cfg);
     match serve::serve(&options)? {
         Ended::Stopped => Ok(ExitCode::SUCCESS),
-        Ended::BeginsAnew => Err(re_exec(is_detached)),
+        Ended::Restarts => Err(re_exec(is_detached)),
     }
 }
 

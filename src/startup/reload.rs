@@ -39,6 +39,7 @@ const PIPELINE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Owns the current configuration, and the purge that follows from it.
 pub(super) struct Reloader {
     pub(super) current: Config,
+    /// The configuration at the start, which still decides the settings that need a restart.
     pub(super) started: Config,
     /// Verifies the SASL logins of clients, if they can log in.
     pub(super) acceptor: Option<Acceptor>,
@@ -52,10 +53,11 @@ pub(super) struct Reloader {
 pub(super) type SharedReloader = Arc<Mutex<Option<Reloader>>>;
 
 impl Reloader {
-    /// Starts purging as the current configuration says.
-    pub(super) fn start_purging(&mut self, is_unasked: bool) -> io::Result<()> {
-        self.purged.set_rule(is_unasked, self.current.purging.history);
-        self.purging = purge::start(&self.current.purging, is_unasked, &self.dirs, Arc::clone(&self.purged))?;
+    /// Starts the purge thread for the current configuration. `is_default` selects zkfast's default purging,
+    /// which applies if no key configures any.
+    pub(super) fn start_purging(&mut self, is_default: bool) -> io::Result<()> {
+        self.purged.set_rule(is_default, self.current.purging.history);
+        self.purging = purge::start(&self.current.purging, is_default, &self.dirs, Arc::clone(&self.purged))?;
         if self.purging.is_none() {
             log::info!(
                 "nothing is purged in {}: snapshots and logs pile up until they are removed. autopurge.purgeInterval=1 in \
@@ -141,17 +143,18 @@ pub(super) fn listen(
     serve(cfg, running::SERVICE, move || {
         // The checks may take seconds, and must not hold the lock that a stop needs.
         let (limit, is_purged) =
-            with_reloader(&shared, |it| Ok((it.current.memory_limit, it.purging.is_some())))?;
+            with_reloader(&shared, |reloader| Ok((reloader.current.memory_limit, reloader.purging.is_some())))?;
         Ok(running::reply(&options, &flags, &security, limit, is_purged))
     })
 }
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-fn with_reloader<T>(shared: &SharedReloader, act: impl FnOnce(&mut Reloader) -> Outcome<T>) -> Outcome<T> {
-    act(locked(shared).as_mut().ok_or("the server is starting or stopping")?)
+fn with_reloader<T>(shared: &SharedReloader, action: impl FnOnce(&mut Reloader) -> Outcome<T>) -> Outcome<T> {
+    action(locked(shared).as_mut().ok_or("the server is starting or stopping")?)
 }
 
+/// Answers each connection to the Unix socket of `service` with the JSON of `answer`, on a new thread.
 fn serve<T: Serialize>(
     cfg: &Config,
     service: &'static str,

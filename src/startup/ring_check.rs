@@ -7,7 +7,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 use zkfast_config::{StartError, limits, log_writes::LogWay};
 
-/// The way to write the log: the `wanted` one, or threads with a warning if that is io_uring and no ring can be created.
+/// The log writer to use: the `wanted` one, unless that is io_uring and no ring can be created. Then it
+/// warns, and falls back to threads.
 pub(super) fn usable_way(wanted: LogWay) -> LogWay {
     if wanted == LogWay::Ring
         && let Err(error) = check_memlock(raise_to_hard(Resource::Memlock)).and_then(|()| io_uring_works())
@@ -18,12 +19,12 @@ pub(super) fn usable_way(wanted: LogWay) -> LogWay {
     wanted
 }
 
-/// Raises the soft limit to the hard one where the kernel lets us. Gives the soft limit then in force.
+/// Raises the soft limit to the hard limit, if the kernel allows it. Returns the resulting soft limit.
 pub(super) fn raise_to_hard(resource: Resource) -> u64 {
-    let now = getrlimit(resource);
-    if now.current != now.maximum {
+    let limit = getrlimit(resource);
+    if limit.current != limit.maximum {
         // A refusal leaves the old limit, which is what the caller checks.
-        let _ = setrlimit(resource, Rlimit { current: now.maximum, maximum: now.maximum });
+        let _ = setrlimit(resource, Rlimit { current: limit.maximum, maximum: limit.maximum });
     }
     getrlimit(resource).current.unwrap_or(u64::MAX)
 }
@@ -43,18 +44,18 @@ fn check_memlock(bytes: u64) -> Result<(), StartError> {
     ))
 }
 
-/// Opens a small ring and asks it for the operations that the log needs.
+/// Opens a small ring, and probes the operations that the log needs.
 fn io_uring_works() -> Result<(), StartError> {
     let release = kernel("osrelease");
     let ring = zkfast_storage::ring::check_seccomp()
         .and_then(|()| IoUring::new(8))
         .map_err(|error| explain_io_uring(&error, &kernel("io_uring_disabled"), &release))?;
     let mut probe = Probe::new();
-    let known = ring.submitter().register_probe(&mut probe).is_ok()
+    let is_supported = ring.submitter().register_probe(&mut probe).is_ok()
         && [opcode::Write::CODE, opcode::WriteFixed::CODE, opcode::Fsync::CODE]
             .iter()
             .all(|code| probe.is_supported(*code));
-    if known { Ok(()) } else { Err(kernel_too_old(&release)) }
+    if is_supported { Ok(()) } else { Err(kernel_too_old(&release)) }
 }
 
 fn kernel_too_old(release: &str) -> StartError {
@@ -66,7 +67,7 @@ fn kernel_too_old(release: &str) -> StartError {
 
 /// Explains why a ring cannot be created. `disabled` is the value of kernel.io_uring_disabled, empty before Linux 6.6.
 fn explain_io_uring(error: &io::Error, disabled: &str, release: &str) -> StartError {
-    let sandbox = "Remove txnLogWriter=io_uring, and threads write the log; or allow io_uring_setup, io_uring_enter and io_uring_register in its seccomp profile (Docker: \
+    let seccomp_fix = "Remove txnLogWriter=io_uring, and threads write the log; or allow io_uring_setup, io_uring_enter and io_uring_register in its seccomp profile (Docker: \
                    --security-opt seccomp=<profile>, or unconfined to try; systemd: SystemCallFilter=).";
     match Errno::from_io_error(error) {
         Some(Errno::PERM | Errno::ACCESS) if matches!(disabled, "1" | "2") => StartError::new(
@@ -76,12 +77,12 @@ fn explain_io_uring(error: &io::Error, disabled: &str, release: &str) -> StartEr
         ),
         Some(Errno::PERM | Errno::ACCESS) => StartError::new(
             "io_uring is forbidden to this process, most likely by seccomp in a container",
-            sandbox,
+            seccomp_fix,
         ),
         Some(Errno::NOSYS) if older_than(release, 5, 8) => kernel_too_old(release),
         Some(Errno::NOSYS) => StartError::new(
             format!("io_uring is not there, though Linux {release} should have it: a sandbox hides it"),
-            sandbox,
+            seccomp_fix,
         ),
         Some(Errno::NOMEM) => StartError::new(
             "no locked memory is left for io_uring",

@@ -1,4 +1,4 @@
-//! Assembles a server (`RunningServer`), and runs it as a process of its own ([`run`]).
+//! Assembles a server (`RunningServer`), and runs it as a process of its own ([`serve`]).
 //!
 //! The start has stages, so that most failures occur before any data changes: load the keys, lock the data directories, bind the
 //! client ports, recover the tree and open the log (`data`), build the cores (`wiring`), start them (`threads`), then start
@@ -57,7 +57,7 @@ pub(crate) enum Ended {
     /// The process exits.
     Stopped,
     /// The server restarts with the restored state.
-    BeginsAnew,
+    Restarts,
 }
 
 /// Runs the server until SIGTERM, SIGINT or a restore. SIGQUIT logs its state.
@@ -93,7 +93,7 @@ pub(super) fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     readiness.end(matches!(cause, StopCause::Restored(_)));
     let ended = server.stop(cause)?;
     lost_data::check_after_stop(&options.cfg)?;
-    if ended == Ended::BeginsAnew && signals.finish() {
+    if ended == Ended::Restarts && signals.finish() {
         log::info!("a signal has cancelled the restart; the next start loads the restored state");
         return Ok(Ended::Stopped);
     }
@@ -111,7 +111,8 @@ pub(super) struct RunningServer {
 }
 
 impl RunningServer {
-    /// Recovers the data and starts serving. A restore requests its restart through `stopper`; `is_restored` is true for that restart.
+    /// Recovers the data and starts serving. `signals` is `None` for an embedded server. A restore requests
+    /// its restart through `stopper`, and `is_restored` is true for that restart.
     pub(super) fn start(
         options: &ServeOptions,
         started: Instant,
@@ -128,24 +129,24 @@ impl RunningServer {
         let reloader = SharedReloader::default();
         if let Some(signals) = signals {
             zkfast_storage::Space::claim(&dirs);
-            signals.reopen(audit_sender.clone());
+            signals.set_audit_log(audit_sender.clone());
             if let Err(error) = reload::listen(options, &authentication.between_servers, &reloader) {
                 log::warn!(
                     "cannot listen for zkfast reload: {error}. Clients are not affected. Restart the server to change a setting"
                 );
             }
         }
-        let purges_unasked = purge::is_unasked(&cfg.purging, &dirs);
+        let has_default_purging = purge::is_unasked(&cfg.purging, &dirs);
         let purged = Arc::new(PurgeMark::default());
-        purged.set_rule(purges_unasked, cfg.purging.history);
+        purged.set_rule(has_default_purging, cfg.purging.history);
         own_ports::check(options)?;
-        let entrances = client_ports::bind(options)?;
-        access::log_requirements(cfg, &entrances, authentication.logins.as_ref());
+        let listeners = client_ports::bind(options)?;
+        access::log_requirements(cfg, &listeners, authentication.logins.as_ref());
         let acceptor = authentication.logins.as_ref().map(|logins| logins.acceptor.clone());
         let cores = Cores::start(
             options,
             &dirs,
-            entrances,
+            listeners,
             authentication,
             audit_sender.clone(),
             Arc::clone(&purged),
@@ -173,7 +174,7 @@ impl RunningServer {
             is_embedded: signals.is_none(),
         };
         let admin = admin::serve_http(cfg, &dirs, parts);
-        let mut settings = Reloader {
+        let mut state = Reloader {
             started: cfg.clone(),
             current: cfg.clone(),
             acceptor,
@@ -182,8 +183,8 @@ impl RunningServer {
             purged,
             purging: None,
         };
-        settings.start_purging(purges_unasked).map_err(StartError::thread)?;
-        *locked(&reloader) = Some(settings);
+        state.start_purging(has_default_purging).map_err(StartError::thread)?;
+        *locked(&reloader) = Some(state);
         if signals.is_some()
             && let Err(error) = super::container::follow(&reloader)
         {
@@ -226,7 +227,7 @@ impl RunningServer {
         if let Some(admin) = admin {
             admin.finish();
         }
-        Ok(Ended::BeginsAnew)
+        Ok(Ended::Restarts)
     }
 }
 
@@ -269,11 +270,12 @@ struct Cores {
     stop: Arc<StopFlag>,
     bell: Doorbell,
     placement: Placement,
-    /// Gets a message when the ports for the other members are bound, too.
+    /// Receives a message when the quorum and election ports are bound too.
     listening: Option<mpsc::Receiver<()>>,
     /// For the "serving" log line.
     recovered: String,
     log_device: String,
+    /// Dropping this ends the background check of the files that the recovery has skipped.
     _deferred_check: mpsc::Sender<()>,
 }
 
@@ -281,7 +283,7 @@ impl Cores {
     fn start(
         options: &ServeOptions,
         dirs: &DataDirs,
-        entrances: Vec<ClientPort>,
+        listeners: Vec<ClientPort>,
         authentication: Authentication,
         audit: Option<AuditSender>,
         purged: Arc<PurgeMark>,
@@ -297,9 +299,9 @@ impl Cores {
         let deferred_check = data.deferred_check.clone();
 
         let count = wiring::client_core_count(options);
-        let plain_port = client_ports::bound_address(&entrances, false).map_or(0, |address| address.port());
+        let plain_port = client_ports::bound_address(&listeners, false).map_or(0, |address| address.port());
         let registry = Arc::new(MetricsRegistry::new(count, cfg, plain_port));
-        let ports = Arc::new(MovablePorts::new(entrances));
+        let ports = Arc::new(MovablePorts::new(listeners));
         registry.set_start(data.start);
         registry.accept_loss_command().get_or_init(|| lost_data::accept_loss_command(cfg));
         authentication.report_expiry(&registry);
@@ -325,7 +327,7 @@ impl Cores {
         let pipeline = wiring.pipeline(data, clients.lanes, security, bell_end.as_ref(), on_listening)?;
         let Wiring { shared, handovers: handover, ports, bell, .. } = wiring;
         if let Some(signals) = signals {
-            signals.show(StatePage {
+            signals.set_state_page(StatePage {
                 registry: Arc::clone(&registry),
                 clock,
                 log: gauges,
@@ -380,9 +382,10 @@ impl Cores {
         })
     }
 
+    /// Logs that the server has started.
     fn announce(&self, options: &ServeOptions, dirs: &DataDirs, started: Instant) {
         let Self { placement, recovered, log_device, .. } = self;
-        let shown = |port: &_| client_ports::shown(port, options.ensemble.is_some());
+        let describe = |port: &_| client_ports::describe(port, options.ensemble.is_some());
         client_ports::log_as_apache(&options.cfg, &self.ports.current());
         log::info!(
             "To respond to a log message, search docs/runbooks.md for its text. The package has it in /usr/share/doc/zkfast"
@@ -390,7 +393,7 @@ impl Cores {
         log::info!(
             "{} on {}: {} cores {placement}, data in {}, {recovered}, started in {} ms, log written by {log_device}",
             if options.ensemble.is_some() { "looking for a leader; clients" } else { "serving" },
-            self.ports.current().iter().map(shown).collect::<Vec<_>>().join(" and "),
+            self.ports.current().iter().map(describe).collect::<Vec<_>>().join(" and "),
             options.cores,
             dirs.snapshots.display(),
             started.elapsed().as_millis(),

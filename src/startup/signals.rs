@@ -46,7 +46,6 @@ fn change_mask(how: i32) {
     }
 }
 
-/// Why the server stops.
 pub(crate) enum StopCause {
     /// SIGTERM or SIGINT, by its number.
     Signal(i32),
@@ -108,18 +107,18 @@ impl SignalWatch {
     /// Ends the thread, and returns whether any signal has requested a stop.
     pub(crate) fn finish(self) -> bool {
         self.handle.close();
-        // A panic has ended the process.
+        // The join cannot fail, because a panic aborts the process.
         let _ = self.thread.join();
         self.is_stop_requested.load(Ordering::SeqCst)
     }
 
     /// Sets the page that SIGQUIT logs.
-    pub(crate) fn show(&self, page: StatePage) {
+    pub(crate) fn set_state_page(&self, page: StatePage) {
         let _ = self.page.set(page);
     }
 
     /// Makes SIGHUP reopen the audit log too.
-    pub(crate) fn reopen(&self, audit: Option<AuditSender>) {
+    pub(crate) fn set_audit_log(&self, audit: Option<AuditSender>) {
         if let Some(audit) = audit {
             let _ = self.audit.set(audit);
         }
@@ -130,8 +129,7 @@ impl SignalWatch {
         self.stop.clone()
     }
 
-    /// Waits for the first request to stop.
     pub(crate) fn await_stop(&self) -> StopCause {
-        self.stops.recv().expect("this one holds a sender, too")
+        self.stops.recv().expect("`self.stop` keeps the channel open")
     }
 }

@@ -13,32 +13,29 @@ use zkfast_storage::LogGauges;
 use zkfast_wire::Zxid;
 
 /// An idle core takes a turn at least every 1.5 s. After this time without a turn it is reported as stalled.
-const SEEN_MS: u64 = 2000;
+const STALL_MS: u64 = 2000;
 
 /// Returns the number of messages in a lane.
 pub(crate) type LaneLength = Box<dyn Fn() -> usize + Send + Sync>;
 
 /// The sources of the page.
 pub(crate) struct StatePage {
-    /// Counters of all cores.
     pub(crate) registry: Arc<MetricsRegistry>,
     /// The clock of the cores' activity timestamps.
     pub(crate) clock: Clock,
-    /// The gauges of the transaction log.
     pub(crate) log: Arc<LogGauges>,
     /// The lengths of each client core's lanes: to the pipeline, and from it.
     pub(crate) lanes: Vec<[LaneLength; 2]>,
-    /// Whether the pipeline has threads of its own; else it shares that of the only client core.
+    /// False if the pipeline shares the thread of the only client core.
     pub(crate) has_own_pipeline_thread: bool,
 }
 
 impl StatePage {
-    /// The page during recovery.
+    /// The page while the server still recovers its data.
     pub(crate) fn of_start() -> String {
         format!("SIGQUIT: this server still loads its data\n{}", threads())
     }
 
-    /// The page as it is now.
     pub(crate) fn render(&self) -> String {
         let (pipeline, cores) = (self.registry.pipeline(), self.registry.cores());
         let now_ms = self.clock.now_ms();
@@ -91,17 +88,17 @@ fn activity(activity: &Activity, now_ms: u64) -> String {
         Doing::Asleep => "asleep",
         Doing::Writing => "writing to the log",
     };
-    if ago_ms < SEEN_MS { word.to_owned() } else { format!("NOT SEEN for {ago_ms} ms, was {word}") }
+    if ago_ms < STALL_MS { word.to_owned() } else { format!("NOT SEEN for {ago_ms} ms, was {word}") }
 }
 
-/// The threads as the kernel sees them: name, state, where in the kernel they wait, and the CPU time they had.
+/// Lists the threads with their name, state, wait channel in the kernel, and CPU time.
 fn threads() -> String {
     let mut page = String::from("  threads (name, state, place in the kernel, CPU time):\n");
     for thread in ProcessStat::of_threads("/proc/self") {
-        let place = fs::read_to_string(format!("/proc/self/task/{}/wchan", thread.id)).unwrap_or_default();
-        let place = Some(place.trim()).filter(|place| !place.is_empty() && *place != "0").unwrap_or("-");
+        let wait_channel = fs::read_to_string(format!("/proc/self/task/{}/wchan", thread.id)).unwrap_or_default();
+        let wait_channel = Some(wait_channel.trim()).filter(|wait_channel| !wait_channel.is_empty() && *wait_channel != "0").unwrap_or("-");
         let seconds = thread.cpu_time().as_secs_f64();
-        let _ = writeln!(page, "    {:<16} {} {place} {seconds:.2} s", thread.name, state(thread.state));
+        let _ = writeln!(page, "    {:<16} {} {wait_channel} {seconds:.2} s", thread.name, state(thread.state));
     }
     page
 }
@@ -129,7 +126,7 @@ mod tests {
         core.turn(5000);
         assert_eq!(activity(&core, 5001), "turning");
         core.go_on(Doing::Asleep);
-        assert_eq!(activity(&core, 5000 + SEEN_MS - 1), "asleep");
+        assert_eq!(activity(&core, 5000 + STALL_MS - 1), "asleep");
         assert_eq!(activity(&core, 8000), "NOT SEEN for 3000 ms, was asleep");
         core.go_on(Doing::Writing);
         assert_eq!(activity(&core, 8000), "NOT SEEN for 3000 ms, was writing to the log");

@@ -24,12 +24,12 @@ use std::{
     time::Duration,
 };
 
-/// Between two checks of the role.
+/// The time between two checks of the role.
 const PERIOD: Duration = Duration::from_millis(500);
 /// The timeout for a send while the manager's queue is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A server that has reported itself ready. Does nothing without a service manager.
+/// The thread that reports to the service manager, and the channel that stops it. `None` without a manager.
 #[derive(Default)]
 pub(super) struct Readiness(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
@@ -72,7 +72,7 @@ impl Readiness {
     pub(super) fn end(self, restarts: bool) {
         if let Some((stop, thread)) = self.0 {
             drop(stop);
-            // A panic has ended the process.
+            // The join cannot fail, because a panic aborts the process.
             let _ = thread.join();
         }
         notify(match restarts {
@@ -93,7 +93,7 @@ fn manager_socket() -> Option<OsString> {
     std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty())
 }
 
-/// Whether there is a service manager, and it got the message.
+/// Sends a message to the service manager. Returns false if there is none, or the send fails.
 fn notify(message: &str) -> bool {
     let Some(socket) = manager_socket() else { return false };
     let sent = send(&socket, message).inspect_err(|error| {

@@ -3,10 +3,10 @@
 use zkfast_storage::txnlog::LogStart;
 use zkfast_wire::Zxid;
 
-/// The log files that should exist.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct LogFiles {
-    /// The first and the last transaction of each, oldest first. For an earlier run's file the last is an upper bound.
+    /// The first and the last transaction of each file, oldest first. For a file from before this start, the
+    /// last one is an upper bound.
     pub(in crate::pipeline) spans: Vec<(Zxid, Zxid)>,
     /// The newest file was deleted and is not in `spans`. Records may still go there.
     pub(in crate::pipeline) is_newest_deleted: bool,
@@ -33,13 +33,14 @@ impl LogFiles {
         }
     }
 
-    /// The server itself has removed everything after `last`.
+    /// Records that the server has truncated the log after `last`.
     pub(in crate::pipeline) fn truncate(&mut self, last: Zxid) {
         self.spans.retain(|(first, _)| *first <= last);
         self.spans.iter_mut().for_each(|(_, end)| *end = last.min(*end));
         self.deleted_through = self.deleted_through.min(last);
     }
 
+    /// Records that files were deleted. `missing` has their first transactions, in rising order.
     pub(in crate::pipeline) fn remove(&mut self, missing: &[Zxid]) {
         let is_gone = |(first, _): &(Zxid, Zxid)| missing.binary_search(first).is_ok();
         self.is_newest_deleted |= self.spans.last().is_some_and(is_gone);
@@ -47,6 +48,7 @@ impl LogFiles {
         self.deleted_through = removed.map(|(_, last)| last).fold(self.deleted_through, Zxid::max);
     }
 
+    /// The number of files that have transactions after `zxid`.
     pub(in crate::pipeline) fn count_after(&self, zxid: Zxid) -> usize {
         self.spans.iter().rev().take_while(|(_, last)| *last > zxid).count()
     }

@@ -1,7 +1,11 @@
 //! The transaction log as the pipeline uses it: appends that never fail, flushes, and free space on its disk (row R15).
 //!
-//! A record that does not fit into the log's buffer waits here. A member continues meanwhile, because a quorum can commit without its
-//! disk. Writes are refused before the disk is full, and while deleted files cannot be replaced.
+//! A record that does not fit into the log's buffer waits in the **backlog**. A member continues meanwhile,
+//! because a quorum can commit without its disk.
+//!
+//! The log writes into preallocated files (**segments**), which a helper thread prepares. Their unused space
+//! is the **reserve**. Writes are refused when no more can be reserved, before the disk is full, and while
+//! deleted files cannot be replaced.
 
 use super::log_files::LogFiles;
 use crate::{
@@ -16,11 +20,11 @@ use zkfast_storage::{
 };
 use zkfast_wire::{Zxid, quorum::Proposals};
 
-/// Bytes of a record that closes a session, besides the paths in it; more than its header and digest take.
-pub(in crate::pipeline) const END_BYTES: usize = 512;
+/// An upper bound for the size of a closeSession record, without the paths in it.
+pub(in crate::pipeline) const CLOSE_RECORD_BYTES: usize = 512;
 
-/// How long requests wait at most until it is known whether the disk has space. After that the helper is taken to hang, and the
-/// segment in use grows.
+/// The longest time for which requests wait until the helper reports whether the next segment fits. After
+/// that the helper counts as hung, and the current segment grows instead.
 pub(in crate::pipeline) const RESERVE_TIMEOUT_MS: u64 = 2000;
 
 /// The same on a leader whose followers can commit without it.
@@ -30,9 +34,9 @@ const DISPENSABLE_RESERVE_TIMEOUT_MS: u64 = 100;
 /// pipeline was not running.
 pub(in crate::pipeline) const PAUSE_MS_MIN: u64 = 500;
 
-/// Buffered records of this many bytes are flushed before what has just become durable is applied. With fewer the disk
-/// would be busy for nothing when the answers bring the next requests; and they would be written in place, which
-/// would delay the answers.
+/// With this many buffered bytes, the next flush starts before the finished one is applied. A smaller flush
+/// would occupy the disk when the next requests arrive. The pipeline would also write it itself, which delays
+/// the answers.
 const FLUSHED_AHEAD_BYTES: u64 = IN_PLACE_BYTES_MAX as u64;
 
 /// The results of the latest checks of the log's reserved space.
@@ -41,8 +45,9 @@ struct ReserveWatch {
     /// No requests are taken, because it is not known whether there is space.
     is_awaited: bool,
     unknown_since_ms: Option<u64>,
-    /// Earlier in this turn: then nothing may be left of the segment in use.
+    /// The reserve was too small earlier in this turn, so the current segment may be used up.
     was_short: bool,
+    /// The followers can commit without this leader's disk.
     is_dispensable: bool,
 }
 
@@ -71,8 +76,9 @@ pub(in crate::pipeline) struct LogWriter<F: LogDisk> {
     is_quorum_full: bool,
     /// Files that a restart needs are deleted, and cannot be replaced. This counts as a full disk.
     are_files_lost: bool,
-    /// For the message about a full disk. Listing them then could block the pipeline.
-    only_copies: OnlyCopies,
+    /// The copies from repairs and restores, for the warning about a full disk. Listing them at that moment
+    /// could block the pipeline.
+    pub(in crate::pipeline) only_copies: OnlyCopies,
     files: LogFiles,
     dirs: DataDirs,
     /// `fsync.warningthresholdms`.
@@ -158,7 +164,7 @@ impl<F: LogDisk> LogWriter<F> {
                 flushed.bytes
             );
         }
-        // A long batch goes to the disk before this one is applied: the two then run side by side.
+        // Start a large flush now, so that it runs while the finished one is applied.
         if self.log.pending_bytes() >= FLUSHED_AHEAD_BYTES {
             self.log.flush()?;
         }
@@ -179,7 +185,7 @@ impl<F: LogDisk> LogWriter<F> {
         Some(span.map_or(zxid, |(_, last)| *last))
     }
 
-    /// Before the pipeline sleeps: the end of a flush wakes it, and the next segment too if `wants_segment`.
+    /// Lets the end of a flush wake the sleeping pipeline, and also the next segment if `wants_segment`.
     pub(in crate::pipeline) fn arm_wake(&mut self, wants_segment: bool) -> Result<(), LogFailure> {
         self.log.arm_wake()?;
         if self.reserve.is_awaited && wants_segment {
@@ -188,7 +194,7 @@ impl<F: LogDisk> LogWriter<F> {
         Ok(())
     }
 
-    // How far it is
+    // Progress and files
 
     /// The log's files, up to the last appended record.
     pub(in crate::pipeline) fn files(&mut self) -> &mut LogFiles {
@@ -243,7 +249,7 @@ impl<F: LogDisk> LogWriter<F> {
         }
     }
 
-    /// The name of a pause for records that are not durable yet.
+    /// The reason for a pause while records wait for the disk.
     #[cold]
     pub(in crate::pipeline) fn disk_pause(&self) -> Pause {
         if self.is_starved() { Pause::FullDisk } else { Pause::SlowDisk }
@@ -251,12 +257,12 @@ impl<F: LogDisk> LogWriter<F> {
 
     // Free space
 
-    /// Checks for space for the transaction of a request of `bytes`; whether there is none, so that the request is to be
-    /// refused. Where that is not known yet this one is taken, and the next ones stay in their lanes.
+    /// Whether the log has no space for the transaction of a request of `bytes`, so that the request must be
+    /// refused. If that is not known yet, this request is accepted, and the next ones wait in their lanes.
     #[must_use = "a second check may see something else"]
     #[inline]
     pub(in crate::pipeline) fn lacks_space(&mut self, bytes: usize, now_ms: u64) -> bool {
-        let reserve = self.log.reserve(self.backlog_bytes + bytes + END_BYTES);
+        let reserve = self.log.reserve(self.backlog_bytes + bytes + CLOSE_RECORD_BYTES);
         let is_short = self.reserve.note(reserve, now_ms) | self.are_files_lost;
         self.report_space(is_short, false);
         is_short || self.is_quorum_full
@@ -284,11 +290,7 @@ impl<F: LogDisk> LogWriter<F> {
         self.are_files_lost
     }
 
-    pub(in crate::pipeline) fn note_only_copies(&mut self, copies: OnlyCopies) {
-        self.only_copies = copies;
-    }
-
-    /// Before a turn takes requests. Only a server that orders writes waits for space.
+    /// Checks the reserve before a turn takes requests. Only a server that orders writes waits for space.
     pub(in crate::pipeline) fn check_space(
         &mut self,
         is_leader: bool,
@@ -299,21 +301,21 @@ impl<F: LogDisk> LogWriter<F> {
             self.reserve = ReserveWatch::default();
             return;
         }
-        let reserve = self.log.reserve(self.backlog_bytes + END_BYTES);
+        let reserve = self.log.reserve(self.backlog_bytes + CLOSE_RECORD_BYTES);
         self.reserve.was_short = false;
         self.reserve.is_dispensable = reserve == Reserve::Unknown && is_dispensable();
         self.reserve.note(reserve, now_ms);
     }
 
-    /// Whether a full disk still takes the end of a session that owns these ephemerals. The rest of the segment in use is kept for
-    /// that, so that the locks of dead clients are released.
+    /// Whether the close of a session with these ephemerals still fits on a full disk. The rest of the
+    /// current segment is kept for such records, so that the locks of dead clients are released.
     pub(in crate::pipeline) fn has_space_to_close<'a>(
         &self,
         ephemerals: impl Iterator<Item = &'a str>,
     ) -> bool {
         let paths: usize = ephemerals.map(|path| 4 + path.len()).sum();
         let backlog = self.backlog_bytes + self.backlog.len() * RECORD_OVERHEAD_BYTES;
-        self.log.has_reserve(backlog + END_BYTES + paths)
+        self.log.has_reserve(backlog + CLOSE_RECORD_BYTES + paths)
     }
 
     /// Whether the disk has no space for the next segment of the log, or the [files are
@@ -356,7 +358,8 @@ impl<F: LogDisk> LogWriter<F> {
 
     // Closing
 
-    /// Makes everything durable, drops the completion, and closes the files so that they can be truncated. Ends the process if it cannot.
+    /// Makes all records durable without reporting that, and closes the files so that they can be truncated.
+    /// Ends the process if that fails.
     pub(in crate::pipeline) fn shut(&mut self) {
         loop {
             self.append_backlog();
@@ -369,7 +372,8 @@ impl<F: LogDisk> LogWriter<F> {
         or_end("the transaction log failed", F::shut(&mut self.log, &self.dirs));
     }
 
-    /// After [`shut`](Self::shut): goes on after `last`. `wake` is the eventfd to which a finished write adds 1.
+    /// Continues the log at `last` after [`shut`](Self::shut). Each finished write signals the eventfd
+    /// `wake`.
     pub(in crate::pipeline) fn reopen(&mut self, config: LogConfig, last: Zxid, wake: RawFd) {
         self.files().truncate(last);
         or_end("the transaction log cannot be reopened", F::reopen(&mut self.log, config, last, wake));
@@ -394,7 +398,7 @@ impl<F: LogDisk> LogWriter<F> {
 }
 
 impl LogWriter<LogDevice> {
-    /// A write that the calling thread is to make now, outside the pipeline.
+    /// Takes a write that the calling thread must perform now, after it has parked the pipeline.
     pub(in crate::pipeline) fn take_due(&mut self) -> Option<DueWrite> {
         self.log.take_due()
     }

@@ -1,4 +1,5 @@
-//! Keeps the file `neededLog` up to date, so that a start detects a lost log.
+//! Keeps the file `neededLog` up to date, so that a start detects a lost log. The file has the first zxid of
+//! the newest log that a recovery needs, or 0 if the snapshot suffices.
 //!
 //! The value changes with each new log, and when a snapshot has caught up with the log. No request waits for
 //! the write, because the disk of the snapshots may be slow.
@@ -19,7 +20,7 @@ use zkfast_wire::Zxid;
 pub(in crate::pipeline) struct NeededLog {
     dirs: DataDirs,
     worker: Worker,
-    /// A member with other voters detects a lost log by `committedZxid`, and is refilled.
+    /// Only a sole voter needs the file. Another member detects a lost log by `committedZxid`.
     pub(in crate::pipeline) is_only_voter: bool,
     stored: Zxid,
     writer: Option<WorkerTask>,
@@ -38,7 +39,7 @@ impl NeededLog {
         let needed = if !self.is_only_voter || snapshot >= Some(durable) {
             Zxid::ZERO
         } else {
-            // A file has its name once its first record is durable. A deleted file is still needed.
+            // A log is visible on disk once its first record is durable. A deleted log is still needed.
             let newest = log.files().spans.iter().rfind(|(first, _)| *first <= durable);
             newest.map_or(self.stored, |(first, _)| self.stored.max(*first))
         };
@@ -71,8 +72,8 @@ impl NeededLog {
     }
 }
 
-/// Makes the needed log outlast a power cut even with `forceSync=no`, as its record does. The previous log
-/// comes first, or the cut could leave a gap between the two.
+/// Syncs the needed log, so that it survives a power failure like `neededLog` does, even with `forceSync=no`.
+/// The previous log is synced first, or the failure could leave a gap between the two.
 fn flush_logs(dirs: &DataDirs, needed: Zxid) -> io::Result<()> {
     let mut logs = dirs.logs()?;
     logs.retain(|log| log.zxid <= needed);

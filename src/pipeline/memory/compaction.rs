@@ -13,10 +13,10 @@ use std::cell::Cell;
 use zkfast_config::MemoryBudget;
 use zkfast_tree::{Release, Tree};
 
-/// Steps of [`Tree::defragment`] in an idle turn: about 100 microseconds.
+/// Steps of [`Tree::defragment`] in an idle turn. They take about 100 microseconds.
 const IDLE_STEPS: u64 = 512;
 
-/// And in a busy turn at most. Writes wait while more are owed.
+/// The most steps in a busy turn. Each write adds due steps, and writes pause while more than this are due.
 const BUSY_STEPS: u64 = 4096;
 
 /// One pass fills the gaps, and the next gathers the free pages. The others move records that were in use.
@@ -25,10 +25,14 @@ const PASSES_MAX: usize = 4;
 /// Far from the memory limit, the slack is at least so many bytes.
 const SLACK_BYTES: u64 = 32 << 20;
 
+/// Readers that retain at most this many bytes do not hinder compaction.
+const PINNED_BYTES_IGNORED: u64 = 4096;
+
 /// A measurement of the process, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::pipeline) struct Usage {
-    /// On a running server, with the reserve for ending its sessions, its sockets and its tmpfs files.
+    /// The resident size. On a running server it includes the sockets, the files on a tmpfs, and the memory
+    /// that closing all sessions would need.
     pub(in crate::pipeline) resident: u64,
     /// The same without the sockets and files.
     pub(in crate::pipeline) process: u64,
@@ -36,7 +40,7 @@ pub(in crate::pipeline) struct Usage {
     pub(in crate::pipeline) tree: u64,
     /// The free memory in the tree's heap, and among its ACLs.
     pub(in crate::pipeline) free: u64,
-    /// The part of `free` that is among the ACLs. The estimate begins at 0 again when a pass moves them.
+    /// The part of `free` that is among the ACLs. This estimate restarts at 0 when a pass moves the ACLs.
     pub(in crate::pipeline) acl_gaps: u64,
     /// The memory that the gauge adds to `resident` for buffers.
     pub(in crate::pipeline) reserved: u64,
@@ -58,16 +62,16 @@ impl Usage {
             acl_gaps: tree.acl_gap_bytes(),
             reserved: 0,
             outside_heap: resident.saturating_sub(heap.used_bytes + heap.free_bytes),
-            is_pinned: pinned > 4096,
+            is_pinned: pinned > PINNED_BYTES_IGNORED,
         }
     }
 
-    /// Negative if the estimate of the tree is too high.
+    /// The resident memory beyond the tree. It is negative if the estimate of the tree is too high.
     pub(in crate::pipeline) const fn overhead(self) -> i64 {
         self.resident as i64 - self.tree as i64
     }
 
-    /// By how much free memory may grow before the server reduces it.
+    /// The slack: by how much the free memory may grow before a run begins.
     pub(in crate::pipeline) fn slack(self, budget: MemoryBudget) -> u64 {
         let limit = budget.limit_bytes().unwrap_or(u64::MAX);
         // The heap's free memory may fill the space up to the first mark.
@@ -80,7 +84,7 @@ impl Usage {
         self.slack(budget) / 8
     }
 
-    /// Huge pages are split only close to the memory limit. A small server has none.
+    /// How free memory is returned. Huge pages are split only near the memory limit. A small server has none.
     pub(in crate::pipeline) fn release(self, budget: MemoryBudget) -> Release {
         let is_needed = self.resident >= mark(Mark::Return, budget) && self.free >= self.gain_min(budget);
         if is_needed || memory::is_small(budget.limit_bytes()) { Release::Pages } else { Release::Regions }
@@ -90,11 +94,11 @@ impl Usage {
 /// A series of passes in progress.
 #[derive(Debug, Default)]
 struct Run {
-    /// Including the current one.
+    /// The number of passes, including the current one.
     passes: usize,
-    /// Bytes of transactions within which a pass must end.
+    /// A pass must end within this many bytes of applied transactions.
     span_bytes: u64,
-    owed_steps: u64,
+    due_steps: u64,
     is_behind: bool,
     /// The pass stops moving ACLs when [`Usage::outside_heap`] exceeds this.
     outside_heap_max: Option<u64>,
@@ -122,7 +126,7 @@ impl Compactor {
         self.run.as_ref().is_some_and(|run| run.is_behind)
     }
 
-    /// Takes a measurement. Returns whether a run should begin.
+    /// Evaluates a measurement, and returns whether a run should begin.
     pub(in crate::pipeline) fn is_due(
         &mut self,
         usage: Usage,
@@ -174,19 +178,19 @@ impl Compactor {
         is_idle: bool,
     ) -> (bool, bool) {
         let Some(run) = &mut self.run else { return (false, false) };
-        // The path table has empty entries, and copying takes steps too.
+        // Estimate the steps of a whole pass. Empty entries of the path table, and copying, take steps too.
         let pass_steps = 2 * tree.node_count() as u64 + (1 << 16) + tree.memory_bytes() / 1024;
         let applied = applied_bytes - std::mem::replace(&mut self.applied_bytes, applied_bytes);
-        let owed = applied.saturating_mul(pass_steps).div_ceil(run.span_bytes);
-        run.owed_steps = (run.owed_steps + owed).min(pass_steps);
-        let steps = if is_idle { IDLE_STEPS } else { run.owed_steps.min(BUSY_STEPS) };
+        let added_steps = applied.saturating_mul(pass_steps).div_ceil(run.span_bytes);
+        run.due_steps = (run.due_steps + added_steps).min(pass_steps);
+        let steps = if is_idle { IDLE_STEPS } else { run.due_steps.min(BUSY_STEPS) };
         if steps == 0 {
             return (false, false);
         }
         let done = tree.defragment(steps as usize);
-        run.owed_steps = run.owed_steps.saturating_sub(done.steps as u64);
+        run.due_steps = run.due_steps.saturating_sub(done.steps as u64);
         // Writes do not wait while compaction itself waits for a reader.
-        run.is_behind = run.owed_steps > BUSY_STEPS && done.steps > 0;
+        run.is_behind = run.due_steps > BUSY_STEPS && done.steps > 0;
         (done.steps > 0, done.is_pass_over)
     }
 
@@ -235,8 +239,8 @@ fn span_bytes(usage: Usage, budget: MemoryBudget) -> u64 {
     (limit.saturating_sub(usage.resident) / 4).max(limit / 128).min(relaxed)
 }
 
-/// Has each replay of the log compact its tree, so that a server can recover what it could serve. Near the
-/// limit, a run follows each growth of the process by a 64th of the limit.
+/// Makes each replay of the log compact its tree, so that a server can recover any tree that it could serve.
+/// Near the limit, a run follows each growth of the process by 1/64 of the limit.
 pub(crate) fn compact_during_replays(budget: MemoryBudget) {
     thread_local!(static LEAST_RESIDENT: Cell<u64> = const { Cell::new(0) });
     let (Some(process), Some(limit)) = (ProcessSize::open(), budget.limit_bytes()) else { return };

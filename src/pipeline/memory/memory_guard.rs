@@ -1,8 +1,9 @@
 //! Refuses writes that grow the tree when the tree is full.
 //!
 //! The decision depends on the tree's content, and on the limit for the tree that a [quorum](super::quorum)
-//! has. A follower must apply whatever is committed, so it [reports](super::report) its limit to the leader.
-//! An observer's limit refuses nothing.
+//! has. A follower must apply every committed write, so it reports its limit to the leader. An observer's
+//! limit refuses nothing. Small ephemerals and containers count as **locks**, which may exceed the limit
+//! slightly, so that locks and elections keep working.
 //!
 //! A server's own limit is that of its [grant](crate::memory::grant).
 
@@ -31,11 +32,12 @@ const WARNING_MS: u64 = 60_000;
 
 /// How a server's limit acts on writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::pipeline) enum Say {
-    /// It leads, or is standalone.
+pub(in crate::pipeline) enum MemoryRole {
+    /// A leader or a standalone server, which refuses writes.
     Decides,
-    /// Any other voter.
+    /// A follower, which reports its limit to the leader.
     Reports,
+    /// An observer, whose limit has no effect on writes.
     Observes,
 }
 
@@ -43,13 +45,13 @@ pub(in crate::pipeline) enum Say {
 #[derive(Debug)]
 pub(in crate::pipeline) struct MemoryGuard {
     me: ServerId,
-    say: Say,
+    role: MemoryRole,
     budget: MemoryBudget,
     own: MemoryReport,
     pub(in crate::pipeline) voters: VoterReports,
     pub(in crate::pipeline) limits: QuorumLimits,
     is_full: bool,
-    /// The state that the log and the metric show. It ends a 32nd below the limit, so that it does not flap.
+    /// Whether the log and the metric show a full tree. That ends 1/32 below the limit, so it does not flap.
     is_reported_full: bool,
     /// Whether the log shows that this full tree refuses locks too.
     are_locks_reported: bool,
@@ -68,7 +70,7 @@ impl MemoryGuard {
         let (own, voters, limits) = Default::default();
         let mut this = Self {
             me,
-            say: Say::Decides,
+            role: MemoryRole::Decides,
             budget,
             own,
             voters,
@@ -110,7 +112,7 @@ impl MemoryGuard {
 
     /// The report for this server's leader.
     pub(in crate::pipeline) fn report(&self) -> MemoryReport {
-        if self.say == Say::Observes { MemoryReport::default() } else { self.own }
+        if self.role == MemoryRole::Observes { MemoryReport::default() } else { self.own }
     }
 
     /// Whether a tree of this size needs new limits.
@@ -118,16 +120,17 @@ impl MemoryGuard {
         tree_bytes >= self.limits.next_limit
     }
 
-    /// Renews the limits: see [`VoterReports::judge`]. `connected` includes this server.
+    /// Renews the limits from the voters' reports. `connected` includes this server. Only the `responsive`
+    /// voters count towards a quorum.
     pub(in crate::pipeline) fn judge(
         &mut self,
-        say: Say,
+        role: MemoryRole,
         tree_bytes: u64,
         [connected, responsive]: [&[ServerId]; 2],
         is_quorum: impl Fn(&[ServerId]) -> bool,
         now_ms: u64,
     ) {
-        self.say = say;
+        self.role = role;
         self.voters.set_connected(connected, now_ms);
         self.limits = self.voters.judge(tree_bytes, self.budget.tree_bytes(), responsive, is_quorum, now_ms);
         let limit = self.limits.tree_limit;
@@ -139,7 +142,7 @@ impl MemoryGuard {
     fn warn_of_locks(&mut self, tree_bytes: u64) {
         self.are_locks_reported &= self.is_reported_full;
         let are_refused =
-            self.say == Say::Decides && self.is_reported_full && tree_bytes >= self.limits.lock_limit;
+            self.role == MemoryRole::Decides && self.is_reported_full && tree_bytes >= self.limits.lock_limit;
         if are_refused && !std::mem::replace(&mut self.are_locks_reported, true) {
             log::warn!(
                 "the tree of {} MiB has no room for locks either, so locks and elections are refused too. No data is lost. \
@@ -169,8 +172,8 @@ impl MemoryGuard {
         self.next_warning_ms = now_ms + WARNING_MS;
     }
 
-    /// A follower's own limit refuses nothing while its leader does without it, so the metric must not show
-    /// it.
+    /// Updates the metric of a full tree. A follower is *outvoted* while its leader ignores its limit. Its
+    /// full tree then refuses nothing, so the metric must not show it.
     pub(in crate::pipeline) fn publish_state(&self, is_outvoted: bool) {
         self.counters.memory.low.set((self.is_reported_full && !is_outvoted).into());
     }
@@ -193,8 +196,9 @@ impl MemoryGuard {
         self.is_full && self.is_too_large(tree, request)
     }
 
-    /// Beyond the room for locks, a process may be nearly out of memory. What a write frees outside the heap
-    /// may then be unusable, so it does not pay for what the write allocates there.
+    /// Whether the write would grow a full tree. Beyond the room for locks, the process may be nearly out of
+    /// memory. Memory that a write frees outside the heap may then be unusable, so any allocation there
+    /// counts as growth.
     #[cold]
     fn is_too_large(&self, tree: &Tree, request: &Request<'_>) -> bool {
         match tree.memory_bytes() < self.limits.lock_limit {
@@ -203,7 +207,7 @@ impl MemoryGuard {
         }
     }
 
-    /// Whether a learner, which cannot validate a write, answers it with [`REFUSAL`]; if so, it is counted.
+    /// Whether a learner answers the write with [`REFUSAL`], which it then counts. It cannot validate writes.
     #[inline]
     pub(in crate::pipeline) fn refuses(&self, tree: &Tree, request: &Request<'_>) -> bool {
         let is_refused = self.lacks_room_for(tree, request) && tree.would_grow(request);
@@ -218,7 +222,7 @@ impl MemoryGuard {
     /// Compares the tree's size with the limit. Called once a turn, before requests are taken. Returns the
     /// most bytes of writes that may be in flight: more would take the room for locks before any is refused.
     pub(in crate::pipeline) fn watch_tree(&mut self, tree_bytes: u64) -> u64 {
-        let limit_bytes = if self.say == Say::Observes { u64::MAX } else { self.limits.tree_limit };
+        let limit_bytes = if self.role == MemoryRole::Observes { u64::MAX } else { self.limits.tree_limit };
         self.facts.pipeline.tree.set(tree_bytes);
         self.is_full = tree_bytes >= limit_bytes;
         let is_reported_full =
@@ -248,9 +252,9 @@ impl MemoryGuard {
                 (self.budget.tree_bytes() - by_watches).div_ceil(1 << 20)
             );
         }
-        let exception = match self.say {
-            Say::Decides => "",
-            Say::Reports | Say::Observes => ", unless the other voters that have room are a quorum",
+        let exception = match self.role {
+            MemoryRole::Decides => "",
+            MemoryRole::Reports | MemoryRole::Observes => ", unless the other voters that have room are a quorum",
         };
         log::warn!(
             "the tree takes {} MiB, all that the memory limit of {} leaves for it: writes that grow the tree are refused with \

@@ -1,16 +1,16 @@
-//! A leader obeys the memory of a quorum, not that of its worst voter.
+//! Derives a leader's limits for writes from the memory of a quorum, not from that of its smallest voter.
 //!
 //! A voter is *full* if the tree has reached its limit, and *slow* if writes have waited for its snapshot for
 //! [`PATIENCE_MS`]. A full voter is *excused* while those that are not full are a quorum, and a slow one
 //! while those that are neither are. An excused voter's report slows and refuses nothing, and it may leave
-//! (`peers/capacity.rs`). Every other report binds. Only the leader decides this, so two voters never leave
-//! on the strength of each other's room.
+//! (`peers/capacity.rs`). The leader obeys every other report. Only the leader decides this, so two voters
+//! never both leave because each counts on the other.
 
 use crate::pipeline::pause::Pause;
 use std::collections::BTreeMap;
 use zkfast_wire::{ServerId, extension::MemoryReport};
 
-/// A credit or an excuse holds for so many milliseconds. Both are renewed at least 4 times as often.
+/// A credit or an excuse is valid for this many milliseconds. Both are renewed at least 4 times as often.
 pub(in crate::pipeline) const VALID_MS: u64 = 1000;
 
 /// How long writes wait for one snapshot, in milliseconds. A healthy disk usually finishes in this time,
@@ -40,15 +40,15 @@ pub(in crate::pipeline) struct WriteSums {
 #[derive(Clone, Copy, Debug, Default)]
 struct Voter {
     report: MemoryReport,
-    /// Its first report is expected until then, and usually takes a round trip. 0 after that report.
+    /// The deadline for the voter's first report, which usually takes a round trip. 0 after that report.
     report_due_ms: u64,
     /// The limit for [`WriteSums::admitted`] that follows from its credit, and when that expires.
     credit: Option<(u64, u64)>,
     /// When writes first waited for its present snapshot.
     awaited_ms: Option<u64>,
-    /// Until then its next snapshot is expected to be slow too.
+    /// Until this time, the voter's next snapshot is expected to be slow too.
     slow_until_ms: u64,
-    /// Until then an excuse may be on its way, so the voter may still leave.
+    /// Until this time, an excuse may be in transit, so the voter may still leave.
     may_leave_until_ms: u64,
 }
 
@@ -58,7 +58,7 @@ impl Voter {
     }
 }
 
-/// What the reports allow. Sizes are bytes.
+/// The limits that follow from the reports. Sizes are bytes.
 #[derive(Clone, Debug, Default)]
 pub(in crate::pipeline) struct QuorumLimits {
     /// From this size of the tree on, writes that add data are refused.
@@ -67,9 +67,9 @@ pub(in crate::pipeline) struct QuorumLimits {
     pub(in crate::pipeline) lock_limit: u64,
     /// A voter whose limit is `tree_limit`.
     pub(in crate::pipeline) limited_by: ServerId,
-    /// The largest share for the tree that a quorum of responsive voters has, if they are one.
+    /// The largest share for the tree that a quorum of responsive voters has. `None` without such a quorum.
     pub(in crate::pipeline) quorum_share: Option<u64>,
-    /// At this size of the tree, another voter is full.
+    /// The size of the tree at which the next voter becomes full.
     pub(in crate::pipeline) next_limit: u64,
     /// The limit for [`WriteSums::admitted`].
     pub(in crate::pipeline) admitted_max: u64,
@@ -100,7 +100,7 @@ impl VoterReports {
         now_ms: u64,
     ) -> bool {
         let voter = self.voters.entry(id).or_default();
-        let is_news = voter.report_due_ms > 0 || voter.report != report || report.credit.is_some();
+        let may_change_limits = voter.report_due_ms > 0 || voter.report != report || report.credit.is_some();
         if voter.credit.is_some_and(|(admitted_max, _)| sums.admitted >= admitted_max) {
             voter.awaited_ms.get_or_insert(now_ms);
         }
@@ -109,20 +109,21 @@ impl VoterReports {
         }
         (voter.report, voter.report_due_ms) = (report, 0);
         voter.credit = report.credit.map(|bytes| (sums.applied + bytes, now_ms + VALID_MS));
-        is_news
+        may_change_limits
     }
 
-    /// Writes go on waiting for this voter, however long its snapshot takes.
+    /// Keeps this voter from counting as slow, so that writes wait for its snapshot however long it takes.
     pub(in crate::pipeline) fn keep_waiting(&mut self, id: ServerId) {
         self.voters.entry(id).or_default().awaited_ms = None;
     }
 
-    /// A leadership begins with its first quorum, which a voter with more room may just have missed.
+    /// Lets a new leader wait briefly for these voters. One with more memory may have missed the first
+    /// quorum.
     pub(in crate::pipeline) fn expect(&mut self, voters: Vec<ServerId>, now_ms: u64) {
         self.expected = (voters, now_ms + VALID_MS);
     }
 
-    /// Keeps exactly these voters.
+    /// Adds the voters that have connected, and removes those that have disconnected.
     pub(in crate::pipeline) fn set_connected(&mut self, connected: &[ServerId], now_ms: u64) {
         self.voters.retain(|id, _| connected.contains(id));
         for id in connected {
@@ -130,8 +131,8 @@ impl VoterReports {
         }
     }
 
-    /// `share` is this server's share for the tree, with which a voter counts that reports no limit. Only the
-    /// `responsive` voters can take the place of another one.
+    /// Computes the limits for a tree of `tree_bytes`. `share` is this server's share for the tree, and is
+    /// assumed for a voter that reports no limit. Only `responsive` voters can replace an excused one.
     pub(in crate::pipeline) fn judge(
         &mut self,
         tree_bytes: u64,
@@ -152,43 +153,44 @@ impl VoterReports {
         let share_of = |voter: &Voter| or_own(voter.report.share);
         let limit_of = |voter: &Voter| or_own(voter.report.lowered.or(voter.report.share));
         let is_full = |voter: &Voter| tree_bytes >= limit_of(voter);
-        let passing = |test: &dyn Fn(&Voter) -> bool| {
+        let responsive_with = |test: &dyn Fn(&Voter) -> bool| {
             let passes = |id: &ServerId| self.voters.get(id).is_some_and(test);
             Vec::from_iter(responsive.iter().copied().filter(passes))
         };
-        let has_quorum = |test: &dyn Fn(&Voter) -> bool| is_quorum(&passing(test));
+        let has_quorum = |test: &dyn Fn(&Voter) -> bool| is_quorum(&responsive_with(test));
         let is_unknown = |voter: &Voter| now_ms < voter.report_due_ms;
         let can_grow =
             |voter: &Voter| !is_unknown(voter) && !is_full(voter) && now_ms >= voter.may_leave_until_ms;
         let has_room = has_quorum(&can_grow);
-        let has_pace = has_quorum(&|voter| can_grow(voter) && now_ms >= voter.slow_until_ms);
-        let is_excused = |voter: &Voter| has_room && is_full(voter) || has_pace && voter.is_too_slow(now_ms);
+        let has_fast_quorum = has_quorum(&|voter| can_grow(voter) && now_ms >= voter.slow_until_ms);
+        let is_excused = |voter: &Voter| has_room && is_full(voter) || has_fast_quorum && voter.is_too_slow(now_ms);
         let obeyed = || self.voters.iter().filter(|(_, voter)| !is_excused(voter));
 
-        let reached = |value_of: &dyn Fn(&Voter) -> u64| {
+        // The largest value that a quorum reaches, and a voter that has that value.
+        let quorum_value = |value_of: &dyn Fn(&Voter) -> u64| {
             let values = self.voters.iter().map(|(id, voter)| (value_of(voter), *id));
             values.filter(|(bytes, _)| has_quorum(&|voter| value_of(voter) >= *bytes)).max()
         };
-        let least =
+        let lowest_limit =
             obeyed().map(|(id, voter)| (limit_of(voter), *id)).min().expect("a quorum, or all voters");
-        let usual = reached(&limit_of).unwrap_or(least);
+        let quorum_limit = quorum_value(&limit_of).unwrap_or(lowest_limit);
         // A voter that is full and cannot leave stops the growth. It can hold 1/6 more, which keeps locks
         // working.
-        let bound = Some(least).filter(|(bytes, _)| tree_bytes >= *bytes);
-        let (tree_limit, limited_by) = bound.filter(|_| tree_bytes < usual.0).unwrap_or(usual);
-        let bound_lock_limit = bound.map_or(u64::MAX, |(bytes, _)| bytes + lock_bytes(bytes).max(bytes / 6));
+        let exceeded_limit = Some(lowest_limit).filter(|(bytes, _)| tree_bytes >= *bytes);
+        let (tree_limit, limited_by) = exceeded_limit.filter(|_| tree_bytes < quorum_limit.0).unwrap_or(quorum_limit);
+        let exceeded_lock_limit = exceeded_limit.map_or(u64::MAX, |(bytes, _)| bytes + lock_bytes(bytes).max(bytes / 6));
         let credit = obeyed().filter_map(|(_, voter)| Some(voter.credit?.0)).min().unwrap_or(u64::MAX);
         // No write is refused while a report that is on its way may show room.
         let (expected, until_ms) = &self.expected;
-        let mut hopeful = passing(&|voter| can_grow(voter) || is_unknown(voter));
-        let awaited = if is_quorum(&hopeful) { Pause::VoterReport } else { Pause::AbsentVoter };
-        hopeful.extend(expected.iter().filter(|id| now_ms < *until_ms && !self.voters.contains_key(id)));
-        let awaits_report = tree_bytes >= tree_limit && is_quorum(&hopeful);
+        let mut may_have_room = responsive_with(&|voter| can_grow(voter) || is_unknown(voter));
+        let awaited = if is_quorum(&may_have_room) { Pause::VoterReport } else { Pause::AbsentVoter };
+        may_have_room.extend(expected.iter().filter(|id| now_ms < *until_ms && !self.voters.contains_key(id)));
+        let awaits_report = tree_bytes >= tree_limit && is_quorum(&may_have_room);
         let limits = QuorumLimits {
             tree_limit,
-            lock_limit: usual.0.saturating_add(lock_bytes(usual.0)).min(bound_lock_limit),
+            lock_limit: quorum_limit.0.saturating_add(lock_bytes(quorum_limit.0)).min(exceeded_lock_limit),
             limited_by,
-            quorum_share: reached(&share_of).map(|(bytes, _)| bytes),
+            quorum_share: quorum_value(&share_of).map(|(bytes, _)| bytes),
             next_limit: self
                 .voters
                 .values()

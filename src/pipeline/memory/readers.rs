@@ -1,8 +1,11 @@
 //! Applies the [brake](crate::memory::brake) to the readers of the tree, and detects stalled helper threads.
 //!
-//! A helper, such as a snapshot writer, is idle while it waits for I/O, and then holds no references. A helper that
-//! loses its CPU in the middle of a chunk may hold any version, so none can be freed. Beyond a budget the pipeline
-//! waits for the helper, which also frees a CPU for it.
+//! A **pinned** reader, such as a snapshot, stays at one view, and retains old versions. A backup's reader is
+//! **optional**: it is cancelled before writes are slowed.
+//!
+//! A helper thread is idle while it waits for I/O, and then holds no references. A helper that loses its CPU
+//! in the middle of a chunk may hold any version, so none can be freed. Beyond a budget the pipeline waits
+//! for the helper, which also frees a CPU for it.
 
 use crate::{
     memory::{
@@ -14,14 +17,14 @@ use crate::{
 use zkfast_tree::{Answer, Applied, Change, Pin, Tree};
 use zkfast_wire::{OpCode, Zxid};
 
-/// The number of checks while transactions fill the readers' budget once.
+/// Readers are checked each time that transactions have filled 1/32 of the budget for old versions.
 pub(in crate::pipeline) const CHECKS_PER_BUDGET: u64 = 32;
 
 /// A wait for a helper is logged when it lasts so long, milliseconds. On a busy CPU shorter ones are normal.
 const LOGGED_AFTER_MS: u64 = 1000;
 
-/// Memory that a transaction takes until every core has seen it, bytes: its record, which its step refers to, old versions with
-/// about as much data, and the step with its changes.
+/// The bytes that a transaction retains until every core has seen it: its record, old versions with about as
+/// much data, and its step with the changes.
 #[inline]
 pub(in crate::pipeline) fn kept_bytes(record_bytes: usize, applied: &Applied) -> u64 {
     let copied_bytes = match (applied.header.kind, &applied.answer) {
@@ -34,6 +37,7 @@ pub(in crate::pipeline) fn kept_bytes(record_bytes: usize, applied: &Applied) ->
 /// The retained bytes for a transaction that copies no data, by its number of changes.
 #[inline]
 pub(in crate::pipeline) const fn kept_for_changes(record_bytes: usize, changes: usize) -> u64 {
+    // Each change also retains about 100 bytes outside its step.
     (2 * record_bytes + size_of::<Step>() + changes * (size_of::<Change>() + 100)) as u64
 }
 
@@ -46,7 +50,7 @@ pub(in crate::pipeline) struct PinnedReaders {
 }
 
 impl PinnedReaders {
-    /// Follows a measurement. Writes wait up to `stall_ms_max` for a reader that makes no progress.
+    /// Updates the brake after a measurement. Writes wait up to `stall_ms_max` for a reader without progress.
     pub(in crate::pipeline) fn step(
         &mut self,
         size: Measurement,
@@ -85,8 +89,9 @@ impl PinnedReaders {
     }
 }
 
-/// For a member that [is overrun](Brake::is_overrun), and for which the writes do not slow down. If it
-/// stopped reading, it would lose its clients and leave the quorum.
+/// Cancels all pinned readers of a member whose memory their old versions [have filled](Brake::is_overrun),
+/// and for which the writes do not slow down. If the member paused instead, it would lose its clients and
+/// leave the quorum.
 #[cold]
 pub(in crate::pipeline) fn cancel_overrun_readers(tree: &Tree) {
     for pin in tree.pins() {
@@ -119,7 +124,7 @@ fn cancel_optional_readers(size: Measurement, tree: &Tree) -> bool {
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct HelperWatch {
     checked_at_bytes: u64,
-    /// The reclamation epoch of the slowest helper, and since when it has been there.
+    /// The reclamation epoch of the slowest helper, and the applied bytes when it was first seen there.
     slowest: Option<(u64, u64)>,
     /// Since when the pipeline waits for it, milliseconds of the server's clock.
     awaited_since_ms: Option<u64>,
@@ -127,7 +132,6 @@ pub(in crate::pipeline) struct HelperWatch {
 }
 
 impl HelperWatch {
-    /// Whether the pipeline must wait for a helper.
     pub(in crate::pipeline) const fn is_awaited(&self) -> bool {
         self.awaited_since_ms.is_some()
     }
@@ -164,7 +168,8 @@ mod tests {
     const KEPT_BYTES: u64 = 16 << 20;
     const CHECK_BYTES: u64 = KEPT_BYTES / CHECKS_PER_BUDGET;
 
-    /// Danger: all that is written stays in memory for a thread that gets no CPU; or the server waits for one that waits for its disk.
+    /// Danger: old versions pile up for a thread that gets no CPU. Or the server waits for a thread that
+    /// merely waits for its disk.
     #[test]
     fn only_a_helper_that_stalls_while_reading_is_waited_for() {
         let (mut tree, mut helpers, mut applied_bytes) =

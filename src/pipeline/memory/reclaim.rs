@@ -33,7 +33,7 @@ use zkfast_tree::{Release, Tree, TreeCounts};
 /// Steps of [`Tree::reclaim`] in one turn. They delay a request by about 100 microseconds.
 const STEPS_PER_TURN: usize = 1024;
 
-/// The same before memory is returned. They take a few milliseconds.
+/// Steps of [`Tree::reclaim`] before memory is returned. They take a few milliseconds.
 const STEPS_BEFORE_RETURN: usize = 32 * STEPS_PER_TURN;
 
 /// The freed bytes assumed for each step. A closeSession is short, but can free any number of znodes.
@@ -52,13 +52,13 @@ const IDLE_RETRY_MS: u64 = 50;
 const EXCESS_INTERVAL_MS: u64 = 1000;
 const RETURN_TIME_DIVISOR: u64 = 20;
 const SHRINKAGE_BYTES_MIN: u64 = 4 << 20;
-const QUIET_MS: u64 = 1000;
-const QUIET_BYTES_MIN: u64 = 16 << 20;
+const NO_WRITES_MS: u64 = 1000;
+const NO_WRITES_BYTES_MIN: u64 = 16 << 20;
 
 /// The process is measured after this time, or sooner after writes of 1/128 of the limit.
 const MEASURE_MS: u64 = 250;
 
-/// The same while the brake's credit is less than those writes.
+/// The interval of measurements while the brake's credit is less than 1/128 of the limit.
 const BRAKED_MEASURE_MS: u64 = 20;
 
 /// Times are milliseconds of the server's clock. `applied_bytes` is always the sum of
@@ -67,19 +67,19 @@ const BRAKED_MEASURE_MS: u64 = 20;
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct Reclaimer {
     next_idle_work_ms: u64,
-    /// The value at the last idle turn.
+    /// The applied bytes at the last idle turn.
     applied_bytes: u64,
-    /// When something was last applied or freed, and how much since the pipeline was last quiet.
+    /// When a transaction was last applied or a version freed, and their bytes since the writes last stopped.
     active_ms: u64,
     freed_bytes: u64,
     /// Set when the writes have stopped. Their gaps will not be reused soon, so compaction should begin.
-    has_become_quiet: bool,
+    have_writes_stopped: bool,
     /// When memory was last returned, and the least [overhead](Usage::overhead) since then.
     returned_ms: u64,
     least_overhead: i64,
     /// The largest size of the tree since it last shrank, and how many returns are still due for that.
     tree_bytes_peak: u64,
-    returns_owed: u8,
+    returns_due: u8,
     /// The end of the pause that limits the time spent on returning memory.
     next_return_ms: u64,
     /// The next measurement is due at this time, or at these applied bytes.
@@ -144,7 +144,7 @@ impl Reclaimer {
         memory::reuse_freed();
         let mut usage = self.usage(context, tree);
         if self.is_return_due(tree, usage, budget, now_ms) {
-            self.returns_owed = self.returns_owed.saturating_sub(1);
+            self.returns_due = self.returns_due.saturating_sub(1);
             let begun_ns = context.clock.now_ns();
             tree.reclaim(STEPS_BEFORE_RETURN);
             return_memory(tree, is_settled);
@@ -159,9 +159,9 @@ impl Reclaimer {
         let size =
             self.gauge.record(&context.memory, (budget, context.is_member), usage.process, memory, now_ms);
 
-        let is_quiet = !self.compactor.is_running() && std::mem::take(&mut self.has_become_quiet);
+        let have_writes_stopped = !self.compactor.is_running() && std::mem::take(&mut self.have_writes_stopped);
         let usage = Usage { reserved: size.reserved_bytes, ..usage };
-        if self.compactor.is_due(usage, budget, applied_bytes) || is_quiet {
+        if self.compactor.is_due(usage, budget, applied_bytes) || have_writes_stopped {
             self.begin_pass(context, tree, applied_bytes);
         }
 
@@ -180,7 +180,7 @@ impl Reclaimer {
         let (peak, tree_bytes) = (self.tree_bytes_peak, tree.memory_bytes());
         let has_shrunk = peak.saturating_sub(tree_bytes) >= (peak / 8).max(SHRINKAGE_BYTES_MIN);
         if has_shrunk && tree.waiting_count() < STEPS_PER_TURN {
-            (self.tree_bytes_peak, self.returns_owed) = (0, 2);
+            (self.tree_bytes_peak, self.returns_due) = (0, 2);
         }
         self.tree_bytes_peak = self.tree_bytes_peak.max(tree_bytes);
 
@@ -192,7 +192,7 @@ impl Reclaimer {
 
         let is_wanted = has_excess && now_ms >= self.returned_ms + EXCESS_INTERVAL_MS
             || is_short
-            || self.returns_owed > 0;
+            || self.returns_due > 0;
         has_excess && is_short || is_wanted && now_ms >= self.next_return_ms
     }
 
@@ -269,9 +269,9 @@ impl Reclaimer {
         }
         if bytes > 0 {
             self.active_ms = now_ms;
-        } else if self.freed_bytes >= QUIET_BYTES_MIN && now_ms >= self.active_ms + QUIET_MS {
+        } else if self.freed_bytes >= NO_WRITES_BYTES_MIN && now_ms >= self.active_ms + NO_WRITES_MS {
             self.freed_bytes = 0;
-            self.has_become_quiet = true;
+            self.have_writes_stopped = true;
             return_memory(tree, is_settled);
         }
         self.next_idle_work_ms = now_ms + IDLE_RETRY_MS;

@@ -4,7 +4,8 @@
 use crate::pipeline::{options::LogDisk, owners::Owners};
 use zkfast_zab::Role;
 
-/// Between two writes of the log of a learner that catches up, unless [`CATCH_UP_FLUSH_BYTES`] wait.
+/// The time between two log writes of a learner that catches up, unless [`CATCH_UP_FLUSH_BYTES`] are
+/// buffered.
 const CATCH_UP_FLUSH_MS: u64 = 3;
 
 /// Buffered bytes that trigger an immediate write.
@@ -20,7 +21,7 @@ pub(in crate::pipeline) struct Batching {
 }
 
 impl Batching {
-    /// Whether the records of the turn are written now.
+    /// Whether this turn's records are written now. If not, it sets their deadline.
     pub(in crate::pipeline) fn is_flush_due<F: LogDisk>(&mut self, owners: &Owners<F>) -> bool {
         let Owners { context, log, store, .. } = owners;
         let (now_ms, buffered) = (context.clock.now_ms(), log.txn_log().pending_bytes());

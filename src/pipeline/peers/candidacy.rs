@@ -17,7 +17,7 @@ use zkfast_wire::{Notification, ServerId, Zxid, vote::ServerState};
 use zkfast_zab::Role;
 
 impl<L: PeerLinks> Peers<L> {
-    /// Sends another server this one's vote, now or after the flush.
+    /// Sends this server's vote to another server, now or after the flush.
     pub(super) fn notify<F: LogDisk>(
         &mut self,
         owners: &Owners<F>,
@@ -25,11 +25,11 @@ impl<L: PeerLinks> Peers<L> {
         notification: Notification,
     ) {
         let withheld = &mut self.withheld_votes;
-        let stands = notification.state == ServerState::Looking
+        let votes_for_itself = notification.state == ServerState::Looking
             && notification.leader == self.options.config.server
             && notification.zxid > Zxid::ZERO;
         withheld.remove(&to);
-        if !stands || owners.log.is_all_durable() {
+        if !votes_for_itself || owners.log.is_all_durable() {
             self.links.notify(to, notification);
         } else if withheld.len() < limits::ELECTION_PEERS_MAX {
             withheld.insert(to, notification);

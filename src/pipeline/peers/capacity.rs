@@ -1,6 +1,9 @@
-//! A member that is short of memory helps itself, while the ensemble can do without it.
+//! Lets a member that is short of memory free some, or leave the ensemble, while the others can do without
+//! it.
 //!
-//! That always holds for an observer. A voter needs its leader's [excuse](crate::pipeline::memory::quorum).
+//! An observer may always do so. A voter needs an **excuse**: the leader's notice that the other voters are a
+//! quorum with enough memory (`memory/quorum.rs`). A member is **overrun** while a snapshot's old versions
+//! fill its memory.
 //!
 //! | shortage | the member | and returns |
 //! |---|---|---|
@@ -36,16 +39,17 @@ use zkfast_zab::{Event, Hint, LinkId};
 /// Times are milliseconds of the server's clock.
 #[derive(Default)]
 pub(super) struct Capacity {
-    /// The end of this follower's excuse. One that it gets while it catches up lasts until it serves.
+    /// The end of this follower's excuse. An excuse during a catch-up lasts until the role begins or fails.
     pub(super) excused_until_ms: u64,
     /// Why this voter has left.
     shortage: Option<MemoryShortage>,
     /// The last applied transaction at the last measurement.
     applied: Option<Zxid>,
-    /// The newest complete snapshot at the time at which it last cancelled one.
+    /// Set once this member has cancelled a snapshot: its newest complete snapshot at that time.
     cancelled_after: Option<Option<Zxid>>,
-    /// Since when old versions have filled its memory.
+    /// Since when this member is overrun.
     overrun_ms: Option<u64>,
+    /// Whether the log already shows that this observer's tree has filled its share.
     is_warned: bool,
     /// On a leader: the two sizes in each learner's [`PeerExtension::TreeLimit`].
     pub(super) tree_limits: BTreeMap<LinkId, (u64, u64)>,
@@ -53,23 +57,23 @@ pub(super) struct Capacity {
     notified: (Vec<ServerId>, u64),
 }
 
-/// How a member leaves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::pipeline) enum Departure {
+    /// A leader hands over first.
     HandOver,
-    /// With its tree, on which the next role builds.
+    /// The member keeps its tree, on which the next role builds.
     Leave,
     /// The next role begins with a snapshot, because a DIFF could pass through even larger trees.
     Replace,
 }
 
-/// The largest tree with which a member returns. It leaves some room before the member stops again.
+/// The largest tree with which a member rejoins. The margin keeps it from leaving again at once.
 fn accepted_bytes_max(budget: MemoryBudget) -> u64 {
     budget.tree_bytes().midpoint(budget.observed_tree_bytes())
 }
 
-/// Beyond this size of the tree, the kernel would kill this server. The size is an estimate, so a tree like
-/// the one that it already holds always counts as fitting.
+/// The size of the tree beyond which the kernel would kill this server. The size is an estimate, so a tree up
+/// to 1/16 larger than the current one always counts as fitting.
 fn loadable_bytes_max(context: &TurnContext) -> u64 {
     match context.memory.container.limit.get() {
         0 => u64::MAX,
@@ -77,7 +81,8 @@ fn loadable_bytes_max(context: &TurnContext) -> u64 {
     }
 }
 
-/// The largest tree that this server installs from a snapshot, bytes. A voter that is sent one may be needed.
+/// The largest tree that this server installs from a snapshot, in bytes. A voter accepts all that it can
+/// load, because the quorum may need it.
 pub(super) fn installed_bytes_max(context: &TurnContext, replication: &Replication) -> u64 {
     match votes(replication, context.options.server_id) {
         true => loadable_bytes_max(context),
@@ -86,7 +91,7 @@ pub(super) fn installed_bytes_max(context: &TurnContext, replication: &Replicati
 }
 
 impl<L: PeerLinks> Peers<L> {
-    /// Follows each measurement of the memory. Returns how this server must leave now, if it must.
+    /// Called after each measurement of the memory. Returns how this server must leave now, if it must.
     #[cold]
     pub(in crate::pipeline) fn watch_capacity<F: LogDisk>(
         &mut self,
@@ -133,9 +138,9 @@ impl<L: PeerLinks> Peers<L> {
             && role.is_learner()
             && can_others_serve
             && self.capacity.cancelled_after != newest;
-        let is_unbraked =
+        let is_credit_ignored =
             is_excused || may_be_excused || store.replication.node().upstream().is_credit_ignored();
-        let shortage = if state.reclaimer.brake().is_overrun() && is_unbraked {
+        let shortage = if state.reclaimer.brake().is_overrun() && is_credit_ignored {
             let is_repeated = std::mem::replace(&mut self.capacity.cancelled_after, newest) == newest;
             if !(is_repeated && is_excused && is_voter) {
                 readers::cancel_overrun_readers(state.tree());
@@ -193,19 +198,20 @@ impl<L: PeerLinks> Peers<L> {
         context.registry.set_memory_shortage(shortage);
     }
 
+    /// Whether this voter has left the ensemble for lack of memory.
     pub(in crate::pipeline) const fn has_left(&self) -> bool {
         self.capacity.shortage.is_some()
     }
 
-    /// Whether this server has left for its snapshot. It applies nothing, so it can read its links.
+    /// Whether this server has left to complete its snapshot. It applies nothing, so it can read its links.
     pub(in crate::pipeline) fn is_finishing_snapshot(&self) -> bool {
         self.capacity.shortage == Some(MemoryShortage::Snapshot)
     }
 
     // The messages
 
-    /// On a learner, before its ACKEPOCH. An observer sends it too, because a reconfig may make it a follower
-    /// on this link.
+    /// Sends the leader this learner's limits for the tree, before its ACKEPOCH. An observer sends them too,
+    /// because a reconfig may make it a follower on this link.
     pub(super) fn announce_tree_limit(
         &mut self,
         context: &TurnContext,
@@ -214,19 +220,18 @@ impl<L: PeerLinks> Peers<L> {
     ) {
         let upstream = replication.node().upstream();
         if upstream.is_zkfast() && upstream.observer_master().is_none() {
-            let [accepted, loadable] = match self.capacity.shortage {
-                _ if !votes(replication, context.options.server_id) => [u64::MAX; 2],
-                None => [context.budget.observed_tree_bytes(), loadable_bytes_max(context)],
-                Some(MemoryShortage::Tree) => {
-                    [accepted_bytes_max(context.budget), loadable_bytes_max(context)]
-                }
-                Some(MemoryShortage::Snapshot) => [0, loadable_bytes_max(context)],
+            let accepted = match self.capacity.shortage {
+                None => context.budget.observed_tree_bytes(),
+                Some(MemoryShortage::Tree) => accepted_bytes_max(context.budget),
+                Some(MemoryShortage::Snapshot) => 0,
             };
+            let is_voter = votes(replication, context.options.server_id);
+            let [accepted, loadable] = if is_voter { [accepted, loadable_bytes_max(context)] } else { [u64::MAX; 2] };
             self.links.send(link, &PeerExtension::TreeLimit { accepted, loadable }.packet());
         }
     }
 
-    /// On a leader, once a turn.
+    /// On a leader: sends the excuses, and repeats them before they expire. Called once a turn.
     #[inline]
     pub(in crate::pipeline) fn send_excuses<F: LogDisk>(&mut self, owners: &Owners<F>) {
         let (excused, now_ms) = (&owners.store.memory.limits.excused, owners.context.now_ms);
@@ -243,7 +248,7 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    /// Acts on an event that concerns memory.
+    /// Handles the packets about memory before `zab` sees them.
     #[inline]
     pub(in crate::pipeline) fn intercept<F: LogDisk>(
         &mut self,
@@ -311,8 +316,8 @@ impl<L: PeerLinks> Peers<L> {
         Interception::Handled
     }
 
-    /// A voter is not synchronised if it cannot load the tree, or if a serving quorum has more memory than it
-    /// and it does not accept the tree.
+    /// Dismisses a voter instead of synchronizing it, if it cannot load the tree. It is also dismissed if it
+    /// does not accept the tree, and a serving quorum has more memory.
     #[cold]
     fn answer_tree_limit<F: LogDisk>(
         &mut self,
@@ -333,8 +338,8 @@ impl<L: PeerLinks> Peers<L> {
         Interception::None
     }
 
-    /// Precedes each stretch of history. The report of a voter that catches up limits nothing, so it must be
-    /// free to leave wherever the tree can outgrow it.
+    /// Excuses a voter before each part of its synchronization. Its report limits no writes yet, so it must
+    /// be free to leave if the tree can outgrow its memory.
     #[cold]
     fn excuse_catch_up<F: LogDisk>(&mut self, owners: &mut Owners<F>, link: LinkId) {
         let Some(&(accepted, _)) = self.capacity.tree_limits.get(&link) else { return };
@@ -355,6 +360,7 @@ pub(in crate::pipeline) enum Interception {
     /// The packet is for `zab`.
     #[default]
     None,
+    /// The packet needs no further handling.
     Handled,
     /// This server must leave.
     Dismissed,

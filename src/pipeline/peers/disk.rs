@@ -21,7 +21,7 @@ use crate::{
 use zkfast_wire::{Zxid, extension::DiskState};
 use zkfast_zab::{EndReason, Event, ProtocolKeys};
 
-/// How long writes wait for one flush when no more unwritten records fit.
+/// On a leader: how long one flush may take while the unwritten records are at their memory limit.
 const BLOCKED_MS_MAX: u64 = 1000;
 /// The same on a learner, where only its own clients wait.
 const LEARNER_BLOCKED_MS_MAX: u64 = 4000;
@@ -29,7 +29,7 @@ const LEARNER_BLOCKED_MS_MAX: u64 = 4000;
 /// Times the oldest unfinished write to one disk.
 #[derive(Debug, Default)]
 struct WriteTimer<T> {
-    /// What identifies that write, and for how long this server has been running since it was first seen.
+    /// The identity of that write, and for how long this server has been running since it first saw it.
     waiting: Option<(T, u64)>,
     hangs: bool,
 }
@@ -73,7 +73,7 @@ impl DiskWatch {
         }
     }
 
-    /// The time since the last call. A pause of this process says nothing about its disks.
+    /// The time since the last call, or 0 after a pause of this process, which is not the disks' fault.
     fn take_elapsed_ms(&mut self, now_ms: u64) -> u64 {
         let elapsed_ms = now_ms - std::mem::replace(&mut self.checked_ms, now_ms);
         if elapsed_ms < PAUSE_MS_MIN { elapsed_ms } else { 0 }
@@ -89,7 +89,7 @@ impl DiskWatch {
         match (is_full, self.log.hangs, self.data.hangs) {
             (false, false, false) => (DiskState::Working, data_fails.then_some(DiskFault::DataFails)),
             (true, false, false) => (DiskState::Full, Some(DiskFault::LogFull)),
-            // Its records wait for space.
+            // The log only seems to hang, because its records wait for space.
             (true, true, _) => (DiskState::Hung, Some(DiskFault::LogFull)),
             (false, true, _) => (DiskState::Hung, Some(DiskFault::LogHangs)),
             (_, false, true) => (DiskState::Hung, Some(DiskFault::DataHangs)),
@@ -166,7 +166,7 @@ fn log_fault(context: &TurnContext, fault: Option<DiskFault>) {
 mod tests {
     use super::*;
 
-    /// Danger: a disk that is slow, and gets on, is taken for one that hangs.
+    /// Danger: a slow disk that makes progress counts as hung.
     #[test]
     fn disk_stall_time_resets_on_progress() {
         let mut timer = WriteTimer::default();

@@ -24,14 +24,14 @@ use zkfast_storage::{
 use zkfast_wire::Epoch;
 use zkfast_zab::{EpochFile, Event};
 
-/// How long the pipeline waits for a write. It finds the end of a slower one at a tick of `zab`.
+/// How long the pipeline waits for a write. The end of a slower write is detected at a tick of `zab`.
 const WAIT: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub(super) struct EpochWriter {
-    /// A role waits for each of its writes, so there is at most one for each role that has ended meanwhile.
+    /// The unfinished writes. A role waits for each write, so there is at most one for each role since ended.
     queue: VecDeque<(EpochFile, Epoch)>,
-    /// The result of the first one, and when it began.
+    /// The result of the first queued write, and when that write began.
     running: Option<(Receiver<Result<(), EpochError>>, u64)>,
     /// The duration of the last write.
     pub(super) last_ms: u64,
@@ -72,6 +72,7 @@ impl EpochWriter {
     }
 }
 
+/// Starts a write on a helper thread. Returns the channel for its result, and its start time.
 fn start(
     context: &TurnContext,
     tasks: BackgroundTasks,
@@ -102,7 +103,8 @@ impl<L: PeerLinks> Peers<L> {
         if health.condition.is_recovering() {
             or_end("this member's state cannot be stored", self.health.store(context, health));
         } else if self.health.is_recovering_on_disk() {
-            // The debt is settled, and the next start must not find it again.
+            // The member has recovered. The old committed zxid would make the next start suspect a loss
+            // again.
             self.proof
                 .store_now(&context.options.dirs.snapshots, storable(&store.replication, log.durable()));
         }
@@ -115,7 +117,7 @@ impl<L: PeerLinks> Peers<L> {
         let Owners { context, store, .. } = owners;
         while let Some((file, epoch)) = self.epochs.take_written(context, self.tasks, wait) {
             if !self.epochs.is_busy() {
-                // If the file stays, the next start only fetches another snapshot.
+                // If the old health stays on disk, the next start merely fetches another snapshot.
                 let _ = self.health.store(context, store.replication.node().data().health());
             }
             store.replication.queue(Event::EpochSaved { file, epoch });

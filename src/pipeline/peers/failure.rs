@@ -1,4 +1,5 @@
-//! A learner that fails for a local reason: its disk, its memory, or data that it cannot load.
+//! Delays the next attempt of a learner that has failed for a local reason: its disk, its memory, or data
+//! that it cannot load.
 //!
 //! The next attempt would fail too, and may cost the leader a snapshot of the whole tree. So the learner logs
 //! the error, and `zab` pauses before it joins that leader again. A broken link or a leader change causes no
@@ -12,17 +13,17 @@ use crate::{
 use std::{fmt, time::Duration};
 use zkfast_zab::Hint;
 
-/// Space counts as freed if it has grown by 1/8 and by so many bytes.
+/// The free space must grow by 1/8 and by this many bytes to end the pause.
 const FREED_BYTES_MIN: u64 = 1 << 20;
 
-/// The free space is measured every 2 s.
+/// The greatest age of the gauge of free space, which is updated every 2 s.
 const GAUGE_AGE_MS_MAX: u64 = 2500;
 
 /// A snapshot could not be written to `dataDir`, which had `free_bytes` without it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpaceShortage {
     free_bytes: u64,
-    /// The gauge of the free space shows the time after the failure from then on.
+    /// From this time on, the gauge has a measurement from after the failure.
     measured_ms: u64,
 }
 

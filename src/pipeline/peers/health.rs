@@ -1,4 +1,7 @@
-//! Keeps a member's health on disk, and tells the operator for whom an election waits. `zab` owns the health itself.
+//! Keeps a member's health on disk, and reports why an election cannot finish. `zab` owns the health itself.
+//!
+//! The **health** says whether the member's files are intact, or it is recovering lost data. An operator's
+//! **consent** to a loss of data is a line that `zkfast members accept-loss` appends to the same file.
 
 use crate::pipeline::{context::TurnContext, replication::Replication};
 use std::{io, path::Path};
@@ -6,13 +9,13 @@ use zkfast_storage::member_state;
 use zkfast_wire::ServerId;
 use zkfast_zab::{ElectionWait, Event, Health};
 
-/// Between two checks of a waiting election. A wait is reported when two checks find the same.
+/// The time between two checks of a blocked election. A cause is reported once two checks have found it.
 const CHECK_MS: u64 = 500;
 
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct HealthWatch {
     stored: Option<Health>,
-    /// The file exists although the member may be intact, so that `accept-loss` can append to it.
+    /// Whether the file is written even for an intact member, so that `accept-loss` can append to it.
     invites_consent: bool,
     logged_consent_ms: Option<i64>,
     next_check_ms: u64,
@@ -20,6 +23,7 @@ pub(in crate::pipeline) struct HealthWatch {
     is_reported: bool,
 }
 
+/// Writes the health file, or removes it if there is nothing to record.
 pub(crate) fn store_health(directory: &Path, health: Health) -> io::Result<()> {
     member_state::write(directory, (!health.is_plain()).then(|| health.to_string()).as_deref())
 }
@@ -52,7 +56,8 @@ impl HealthWatch {
         self.stored.is_some_and(|health| health.condition.is_recovering())
     }
 
-    /// Called with each tick of `zab`, whose effects the caller carries out.
+    /// Reads an operator's consent, stores the health, and reports a blocked election. Called at each tick of
+    /// `zab`. The caller carries out the effects.
     pub(super) fn check(
         &mut self,
         context: &TurnContext,
@@ -94,9 +99,10 @@ impl HealthWatch {
     }
 }
 
+/// Describes for the operator why the election waits, and how to continue.
 fn explain(wait: &ElectionWait) -> String {
     // A sentence about these servers, if there are any.
-    let about = |servers: &[ServerId], conjunction, text: &str| {
+    let sentence = |servers: &[ServerId], conjunction, text: &str| {
         let names: Vec<_> = servers.iter().map(|id| format!("server {id}")).collect();
         (!names.is_empty()).then(|| text.replace("{}", &names.join(conjunction)))
     };
@@ -110,14 +116,14 @@ fn explain(wait: &ElectionWait) -> String {
         false => "To continue without those writes",
     };
     let sentences = [
-        about(&wait.refused, " and ", "the data of {} lacks writes that this server has committed")
-            .or(about(&wait.recovering, " and ", "the data of {} is empty, incomplete or damaged")),
-        about(&wait.absent, " and ", "Waiting for {}, which may have acknowledged writes that the others lack"),
-        about(&wait.down, " and ", "Start {}"),
-        about(&running, " and ", "Check the log of {} (connected, but not voting)"),
+        sentence(&wait.refused, " and ", "the data of {} lacks writes that this server has committed")
+            .or(sentence(&wait.recovering, " and ", "the data of {} is empty, incomplete or damaged")),
+        sentence(&wait.absent, " and ", "Waiting for {}, which may have acknowledged writes that the others lack"),
+        sentence(&wait.down, " and ", "Start {}"),
+        sentence(&running, " and ", "Check the log of {} (connected, but not voting)"),
         is_lost.then(|| "No intact server has all writes that may have been acknowledged. Repair the files or restore a backup".to_owned()),
         wait.needs_tree.then(|| format!("{offer}, stop this server, move its version-2 directories aside, and start it")),
-        about(&wait.may_accept_loss, " or ", &format!("{offer}, run `zkfast members accept-loss` on {{}}")),
+        sentence(&wait.may_accept_loss, " or ", &format!("{offer}, run `zkfast members accept-loss` on {{}}")),
     ];
     sentences.into_iter().flatten().collect::<Vec<_>>().join(". ")
 }

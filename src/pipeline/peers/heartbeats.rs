@@ -20,7 +20,7 @@ use zkfast_wire::{
 };
 use zkfast_zab::LinkId;
 
-/// Sessions in one PING: 12 bytes each, and Apache's leader takes packets of less than 1 MiB.
+/// The most sessions in one PING. Each takes 12 bytes, and Apache's leader accepts packets below 1 MiB.
 const TOUCHES_PER_PING: usize = 65_536;
 
 /// The shortest time between two heartbeats, milliseconds.
@@ -29,13 +29,12 @@ const INTERVAL_MS_MIN: u64 = 5;
 /// The time between two notices that writes are slowed, milliseconds.
 const NOTICE_MS: u64 = VALID_MS / 4;
 
-/// The heartbeat timer.
 #[derive(Default)]
 pub(in crate::pipeline) struct Heartbeats {
     pub(super) next_ms: u64,
     last_ms: u64,
     next_notice_ms: u64,
-    /// At the last measurement.
+    /// The memory report at the last measurement.
     report: MemoryReport,
 }
 
@@ -49,8 +48,8 @@ impl Heartbeats {
         context.now_ms + self.next_ms.saturating_sub(self.last_ms) / 4 >= self.next_ms
     }
 
-    /// Sends a follower's next heartbeat soon if its memory report has changed. Each credit is new, because
-    /// it counts from the writes that are applied by now.
+    /// Sends a follower's next heartbeat soon if its memory report has changed. A credit always counts as a
+    /// change, because it is relative to the writes applied so far.
     pub(in crate::pipeline) fn note_report(&mut self, report: MemoryReport) {
         if std::mem::replace(&mut self.report, report) != report || report.credit.is_some() {
             self.next_ms = self.next_ms.min(self.last_ms + INTERVAL_MS_MIN);
@@ -68,10 +67,10 @@ impl Heartbeats {
     }
 }
 
-/// Shows the client cores the lease, while a role is established.
+/// Publishes the lease to the client cores, while a role is established.
 pub(in crate::pipeline) fn publish_lease<F: LogDisk>(owners: &Owners<F>, role: &ServingRole) {
-    let assumed = if role.is_leader() { Mutation::LeaseWithoutQuorum } else { Mutation::LeaseWithoutReceipt };
-    if role.is_established() && !assumed.is_on() {
+    let injected_fault = if role.is_leader() { Mutation::LeaseWithoutQuorum } else { Mutation::LeaseWithoutReceipt };
+    if role.is_established() && !injected_fault.is_on() {
         owners.context.options.lease.renew(owners.store.replication.node().lease_ms());
     }
 }

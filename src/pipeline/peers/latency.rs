@@ -34,49 +34,42 @@ fn timed(first: Zxid, last: Zxid) -> impl Iterator<Item = Zxid> {
     ((first.0 - 1) / TIMED_ONE_IN + 1..=last.0 / TIMED_ONE_IN).map(|number| Zxid(number * TIMED_ONE_IN))
 }
 
-/// How a learner is brought in sync.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SyncKind {
     Diff,
     Snapshot,
 }
 
-/// Replication latency metrics.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct Latency {
-    /// Appended and not durable, oldest first, with the time in their headers.
-    appended: VecDeque<(Run, i64)>,
+    /// The records that are not durable yet, oldest first, with the time in their headers.
+    pub(super) appended: VecDeque<(Run, i64)>,
     /// Milliseconds from proposal to ACK, by server. Apache's leader omits ACKs that arrive after the quorum's.
     acks: BTreeMap<ServerId, Histogram>,
-    /// When the leader had taken this learner in, milliseconds of the server's clock.
-    taken_in_ms: Option<u64>,
+    /// When this learner received LEADERINFO, in milliseconds of the server's clock.
+    sync_begun_ms: Option<u64>,
     pub(super) follower_syncs: Spans,
     pub(super) observer_syncs: Spans,
     /// Learners that are being brought in sync.
     syncing: BTreeMap<LinkId, SyncKind>,
-    /// How many at a time, noted when one begins and when one ends.
+    /// The number of concurrent synchronizations, sampled whenever one begins or ends.
     pub(super) diffs_at_a_time: Histogram,
     pub(super) snapshots_at_a_time: Histogram,
 }
 
 impl Latency {
-    /// Records are on their way into the log.
+    /// Starts timing records that are appended to the log.
     pub(super) fn append(&mut self, batch: &Proposals, time_ms: i64) {
         self.appended.push_back((Run { first: batch.first(), last: batch.last() }, time_ms));
     }
 
-    /// Drops the entries that are not durable: they will never be acknowledged.
-    pub(super) fn forget_appended(&mut self) {
-        self.appended.clear();
-    }
-
-    /// The leader begins to bring a learner in sync.
+    /// On a leader: counts the start of a learner's synchronization.
     pub(super) fn begin_sync(&mut self, link: LinkId, kind: SyncKind) {
         self.syncing.insert(link, kind);
         self.note_syncing(kind);
     }
 
-    /// The learner has it all, or has gone.
+    /// On a leader: counts the end of a synchronization, because it is complete or its link has closed.
     pub(super) fn end_sync(&mut self, link: LinkId) {
         if let Some(kind) = self.syncing.remove(&link) {
             self.note_syncing(kind);
@@ -97,14 +90,14 @@ impl Latency {
         }
     }
 
-    /// This server's role is established. A learner is in sync with its leader then.
+    /// Records the duration of this learner's synchronization, when its role is established.
     pub(super) fn note_in_sync(&mut self, service: Service, now_ms: u64) {
         let syncs = match service {
             Service::Leading => return,
             Service::Following => &mut self.follower_syncs,
             Service::Observing => &mut self.observer_syncs,
         };
-        if let Some(since_ms) = self.taken_in_ms.take() {
+        if let Some(since_ms) = self.sync_begun_ms.take() {
             syncs.note(now_ms.saturating_sub(since_ms));
         }
     }
@@ -141,22 +134,22 @@ impl Latency {
     /// Adds the ACK latency to each learner's status.
     pub(super) fn add_acks(&self, learners: &mut Vec<LearnerStatus>) {
         for (server, acks) in &self.acks {
-            let place = learners.iter().position(|learner| learner.server == *server).unwrap_or_else(|| {
+            let index = learners.iter().position(|learner| learner.server == *server).unwrap_or_else(|| {
                 learners.push(LearnerStatus { server: *server, ..LearnerStatus::default() });
                 learners.len() - 1
             });
-            learners[place].ack_ms = acks.read();
+            learners[index].ack_ms = acks.read();
         }
     }
 }
 
 impl<L: PeerLinks> Peers<L> {
-    /// Before an event of another server is delivered.
+    /// Updates the metrics for a received packet, before it is delivered to `zab`.
     #[inline]
     pub(super) fn time_received(&mut self, context: &TurnContext, role: &ServingRole, event: &Event) {
         match *event {
             Event::Packet { packet: Packet::LeaderInfo { .. }, .. } => {
-                self.latency.taken_in_ms = Some(context.clock.now_ms())
+                self.latency.sync_begun_ms = Some(context.clock.now_ms())
             }
             Event::Packet { link, packet: Packet::Ack { zxid } } if zxid.counter() == 0 => {
                 self.latency.end_sync(link)
@@ -179,11 +172,11 @@ fn is_follower(replication: &Replication, role: &ServingRole) -> bool {
     role.is_learner() && matches!(replication.node().role(), Role::Following { .. })
 }
 
-/// A leader has proposed `count` records with this time in their headers to this server.
+/// On a follower: records the latency of `count` proposals that have `time_ms` in their headers.
 pub(super) fn note_proposals<F: LogDisk>(owners: &Owners<F>, role: &ServingRole, time_ms: i64, count: u64) {
     let (context, replication) = (&owners.context, &owners.store.replication);
     if is_follower(replication, role) {
-        // It may have been ordered after this turn began.
+        // The leader may have ordered them after this turn began.
         let now_ms = if time_ms > context.wall_ms { context.clock.wall_ms() } else { context.wall_ms };
         note_since(&context.counters.proposal_latency, time_ms, now_ms, count);
     }

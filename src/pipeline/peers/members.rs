@@ -4,11 +4,12 @@ use crate::pipeline::{options::MemberOptions, replication::reconfig::in_one_line
 use zkfast_wire::{Ensemble, ServerId};
 use zkfast_zab::MembersNotice;
 
+/// Warns if the leader's configuration `text` differs from this server's own.
 pub(super) fn compare_config(options: &MemberOptions, text: &[u8]) {
     // A difference in the TLS ports alone gets no warning.
-    let leaders = Ensemble::parse(&String::from_utf8_lossy(text)).ok();
-    let own = options.config.ensemble.with_secure_ports_of(&leaders);
-    if leaders.is_some_and(|leaders| is_unlisted_observer(options.config.server, &own, &leaders)) {
+    let leader_lines = Ensemble::parse(&String::from_utf8_lossy(text)).ok();
+    let own = options.config.ensemble.with_secure_ports_of(&leader_lines);
+    if leader_lines.is_some_and(|leader_lines| is_unlisted_observer(options.config.server, &own, &leader_lines)) {
         log::info!("the leader's server lines do not list this observer, and otherwise equal its own");
     } else if text != own.to_string().as_bytes() {
         log::warn!(
@@ -21,10 +22,10 @@ pub(super) fn compare_config(options: &MemberOptions, text: &[u8]) {
 
 /// Whether `own` is the leader's configuration plus the observer `server`. Such a server counts votes as the
 /// members do. The version is ignored, because lines that were copied into zoo.cfg have none.
-fn is_unlisted_observer(server: ServerId, own: &Ensemble, leaders: &Ensemble) -> bool {
-    let mut others = own.clone().with_version(leaders.version);
+fn is_unlisted_observer(server: ServerId, own: &Ensemble, leader_lines: &Ensemble) -> bool {
+    let mut others = own.clone().with_version(leader_lines.version);
     others.retain(|id| id != server);
-    own.member(server).is_some_and(|member| member.observer) && others.to_string() == leaders.to_string()
+    own.member(server).is_some_and(|member| member.observer) && others.to_string() == leader_lines.to_string()
 }
 
 /// Logs why this server does not vote, and what to do.
@@ -94,8 +95,8 @@ mod tests {
     #[test]
     fn only_an_observers_own_line_may_be_missing_at_the_leader() {
         let parse = |text: &str| Ensemble::parse(&text.replace(' ', "\n")).expect(text);
-        let check = |own: &str, leaders: &str, expected: bool| {
-            let found = is_unlisted_observer(ServerId(9), &parse(own), &parse(leaders));
+        let check = |own: &str, leader_lines: &str, expected: bool| {
+            let found = is_unlisted_observer(ServerId(9), &parse(own), &parse(leader_lines));
             assert_eq!(found, expected, "{own} against {leaders}");
         };
         let voters = "server.1=a:1:2 server.2=b:1:2";

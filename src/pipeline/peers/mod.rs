@@ -84,13 +84,13 @@ const READ_ONLY_AFTER_MS_MIN: u64 = 2000;
 /// How the links are read.
 #[derive(Default)]
 struct Polling {
-    /// The events that the last turn has left. Usually empty, and kept for its memory.
+    /// The events that the last turn did not handle. Usually empty, and kept for its allocation.
     received: Vec<Event>,
-    /// The links have just been waited for: there is no need to poll them again.
+    /// The pipeline has just slept on the links, so it need not poll them again.
     is_fresh: bool,
-    /// The links were not read in this turn: to wait for them would end at once.
+    /// The links were not read in this turn, so a wait for them would end at once.
     is_paused: bool,
-    /// That happened in some turn since the last tick of `zab`.
+    /// Reads were paused in some turn since the last tick of `zab`.
     was_paused: bool,
 }
 
@@ -125,7 +125,7 @@ pub(super) struct Peers<L> {
     pub(super) latency: Latency,
 }
 
-/// Ends the process, which cannot have a port of its ensemble: nothing is wrong with its history.
+/// Ends the process because a quorum or election port is unusable. The data is not affected.
 fn end_without_links(error: &LinkError) -> ! {
     log::error!("{error}. {}", error.fix());
     log::logger().flush();
@@ -195,7 +195,7 @@ impl<L: PeerLinks> Peers<L> {
         if !received.is_empty() {
             return received;
         }
-        // Polls without waiting: a busy turn was followed by no sleep.
+        // After a busy turn there was no sleep, so the links are polled without waiting.
         if !std::mem::take(&mut self.polling.is_fresh) {
             or_end("the links cannot be waited for", self.links.sleep(Duration::ZERO));
         }
@@ -264,7 +264,7 @@ impl<L: PeerLinks> Peers<L> {
         *event = Event::Down { link: *link };
     }
 
-    /// The links are not read in this turn.
+    /// Records that the links are not read in this turn.
     pub(super) const fn pause_reads(&mut self) {
         (self.polling.is_paused, self.polling.was_paused) = (true, true);
     }
@@ -273,7 +273,7 @@ impl<L: PeerLinks> Peers<L> {
         self.polling.is_paused
     }
 
-    /// Sleeps for a moment if reads were paused, since the unread links would end any wait at once; whether it did.
+    /// Sleeps briefly if reads were paused, because unread links would end any wait. Returns whether it did.
     pub(super) fn sleep_if_paused(&mut self) -> bool {
         let is_paused = std::mem::take(&mut self.polling.is_paused);
         if is_paused {
@@ -282,7 +282,7 @@ impl<L: PeerLinks> Peers<L> {
         is_paused
     }
 
-    /// Sleeps until a link or the bell is ready, `limit` at most.
+    /// Sleeps until a link or the doorbell is ready, for at most `limit`.
     pub(super) fn sleep(&mut self, limit: Duration) {
         or_end("the links cannot be waited for", self.links.sleep(limit));
         self.polling.is_fresh = true;
@@ -293,7 +293,8 @@ impl<L: PeerLinks> Peers<L> {
         self.links.close(link);
     }
 
-    /// A member that has left for lack of memory needs a snapshot only because of that.
+    /// Describes why a role or link ends. If this member needs a snapshot for lack of memory, that is the
+    /// cause.
     fn explain(&self, because: EndReason) -> String {
         match because {
             EndReason::NeedsSnapshot | EndReason::CutBelowSnapshot if self.has_left() => {
@@ -322,12 +323,12 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    /// When there is something to do next besides a tick, if nothing arrives.
+    /// The time of the next heartbeat or delayed log write.
     pub(super) fn next_deadline_ms(&self) -> u64 {
         self.heartbeats.next_ms.min(self.batching.flush_at_ms.unwrap_or(u64::MAX))
     }
 
-    /// For how long there has been no leader at least, milliseconds, if read-only mode is on and that is long enough.
+    /// Returns the delay of read-only mode in milliseconds, once this server has had no leader for that long.
     pub(super) fn is_read_only_due(&mut self, context: &TurnContext, is_looking: bool) -> Option<u64> {
         if !self.options.read_only || !is_looking {
             self.looking_since_ms = None;
@@ -340,7 +341,7 @@ impl<L: PeerLinks> Peers<L> {
 
     // Effects
 
-    /// A role has just been established.
+    /// Resets the state of the election, and publishes the new role.
     pub(super) fn begin_role<F: LogDisk>(
         &mut self,
         owners: &Owners<F>,
@@ -407,7 +408,7 @@ impl<L: PeerLinks> Peers<L> {
         self.history.append(batch);
     }
 
-    /// The effects that do not depend on the role.
+    /// Carries out an effect that does not depend on the role.
     #[inline]
     pub(super) fn carry_out<F: LogDisk>(&mut self, owners: &mut Owners<F>, effect: Effect) {
         let Owners { context, log, store: ReplicatedStore { replication, .. }, .. } = owners;
@@ -533,7 +534,8 @@ impl<L: PeerLinks> Peers<L> {
         self.links.set_budget(context.budget, context.counters.frame_bytes_limit.get() as u32);
     }
 
-    /// Called with each tick of `zab`, whose effects the caller carries out.
+    /// Checks the spare memory, the free space and the health at each tick. The caller carries out the
+    /// effects.
     pub(super) fn watch_health<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         self.links.set_spare_bytes(owners.context.spare_bytes());
         self.watch_shortage(&owners.context, &mut owners.store.replication);

@@ -17,7 +17,8 @@ const SLOW_TIMEOUTS: u64 = 5;
 /// The most time that one flush counts, so that a single stall causes no handover.
 const SAMPLE_MS_MAX: u64 = 500;
 
-/// The old leader's clients wait for about 10 flushes while it rejoins. With longer flushes it stays, unless its log falls behind.
+/// After a handover, the old leader's clients wait for about 10 flushes while it rejoins. So a leader with
+/// longer flushes than this keeps leading, unless its log falls behind.
 const REJOIN_FLUSH_MS_MAX: u64 = 200;
 
 /// With this many bytes in flight, a long round trip may be the leader's own queue. Reports are ignored for `LOADED_MS` then.
@@ -46,14 +47,14 @@ pub(in crate::pipeline) struct SlowLeaderWatch {
     flush_ms: u64,
     /// The duration of the flush before it.
     earlier_flush_ms: u64,
-    /// The time for which the disk was slow, less twice the time for which it was not.
+    /// A score that rises while the disk is slow, and falls twice as fast while it is not.
     slow_ms: u64,
     loaded_until_ms: u64,
     allowed_from_ms: u64,
 }
 
 impl SlowLeaderWatch {
-    /// Called at the end of each turn of a leader.
+    /// Times the disk against the followers, one transaction at a time. Called at the end of a leader's turn.
     pub(in crate::pipeline) fn time_disk(&mut self, [appended, committed, durable]: [Zxid; 3], now_ms: u64) {
         if std::mem::replace(&mut self.durable, durable) != durable {
             self.note_flush(now_ms);
@@ -81,12 +82,13 @@ impl SlowLeaderWatch {
         }
     }
 
-    /// One long flush does not count: a disk or process that stalls every few seconds would prevent the handover.
+    /// Whether the last two flushes were long. One long flush does not count: a disk or process that stalls
+    /// every few seconds would prevent the handover.
     fn rejoins_slowly(&self) -> bool {
         self.flush_ms.min(self.earlier_flush_ms) > REJOIN_FLUSH_MS_MAX
     }
 
-    /// Returns the slow part of this server, if it should hand over now. Called at each tick of `zab`.
+    /// Returns the name of this server's slow resource, if it should hand over now. Called at each tick.
     pub(in crate::pipeline) fn reason_to_hand_over<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,

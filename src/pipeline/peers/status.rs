@@ -9,16 +9,17 @@ use crate::{
 use zkfast_wire::{Zxid, ensemble::PeerAddress};
 use zkfast_zab::{Membership, Role};
 
-/// When things began, milliseconds of the server's clock.
+/// The history of this member's roles. Times are milliseconds of the server's clock.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct RoleMetrics {
-    /// The present search for a leader, or the last one.
+    /// The start of the current or last election.
     looking_ms: u64,
-    /// The present role.
+    /// The start of the current role.
     served_ms: u64,
     is_looking: bool,
     /// A link has closed, or a learner has advanced in its synchronization, since the status was published.
     pub(in crate::pipeline) is_stale: bool,
+    /// The number of elections that this member has begun.
     pub(super) searches: u64,
     elections: Spans,
     elections_won: Spans,
@@ -32,7 +33,7 @@ impl RoleMetrics {
         Self { looking_ms: now_ms, served_ms: now_ms, is_looking: true, ..Self::default() }
     }
 
-    /// A role has been established.
+    /// Records that a role is established, which ends the election.
     pub(super) fn begin_role(&mut self, leads: bool, now_ms: u64) {
         self.served_ms = now_ms;
         if std::mem::take(&mut self.is_looking) {

@@ -23,23 +23,24 @@ pub(in crate::pipeline) const ENTRY_BYTES: usize = 256;
 /// A longer request ends the group of requests that are admitted together.
 pub(in crate::pipeline) const GROUPED_BODY_BYTES_MAX: usize = 4096;
 
-/// From so many ephemerals on, the end of a session is [prepared alone](Tree::prepare_large_close).
+/// The close of a session with at least this many ephemerals is [prepared alone](Tree::prepare_large_close).
 pub(in crate::pipeline) const LARGE_SESSION_EPHEMERALS: usize = 4096;
 
-/// For how long writes may wait for slow links in a row, milliseconds. Over time they wait for half of it at most.
+/// The longest time for which writes wait for slow links without a break. The allowance refills while they do
+/// not wait, so they wait for at most 50 % of the time.
 const LINK_WAIT_MS: u64 = 1000;
 
 /// A link is stalled if it has sent nothing while the quorum was idle for so many milliseconds. A paused leader checks its links
 /// at least every 50 ms, so writes wait for a dead link for at most 150 ms.
 const LINK_STALL_MS: u64 = 100;
 
-/// The work of a request with a body of so many bytes, in small requests. A turn does [`limits::SUBMITS_PER_TURN`] of it.
+/// The cost of a request, in units of one small request. A turn does [`limits::SUBMITS_PER_TURN`] units.
 pub(in crate::pipeline) const fn work_of(op: OpCode, body_bytes: usize) -> usize {
     /// A turn of large requests fills one flush.
-    const BYTES: usize = limits::FLUSH_BYTES_MAX / limits::SUBMITS_PER_TURN;
-    /// A usual part of a multi.
+    const BYTES_PER_UNIT: usize = limits::FLUSH_BYTES_MAX / limits::SUBMITS_PER_TURN;
+    /// The usual size of one operation in a multi.
     const PART_BYTES: usize = 128;
-    1 + body_bytes / if matches!(op, OpCode::Multi | OpCode::KEEPER) { PART_BYTES } else { BYTES }
+    1 + body_bytes / if matches!(op, OpCode::Multi | OpCode::KEEPER) { PART_BYTES } else { BYTES_PER_UNIT }
 }
 
 /// The bytes charged for a transaction in addition to its record.
@@ -54,7 +55,7 @@ pub(in crate::pipeline) fn overhead_of(tree: &Tree, session: SessionId, request:
     }
 }
 
-/// About the memory of a list of a session's ephemerals.
+/// The estimated memory of a list of a session's ephemerals.
 pub(in crate::pipeline) fn list_bytes(tree: &Tree, session: SessionId) -> usize {
     tree.ephemerals_count_of(session) * ENTRY_BYTES / 4
 }
@@ -72,7 +73,7 @@ pub(in crate::pipeline) struct WriteAdmission {
     queued_bytes_max: u64,
     /// On a learner: until when its leader's last notice of slowed writes holds.
     leader_brakes_until_ms: u64,
-    /// Sums since the start, bytes.
+    /// The bytes that were admitted and applied since the start.
     admitted: u64,
     applied: u64,
     /// For each turn whose transactions are not all applied: the last of them, and `admitted` after it.
@@ -126,7 +127,7 @@ impl WriteAdmission {
         }
     }
 
-    /// A transaction was prepared, or a long answer waits for those that are.
+    /// Charges a prepared transaction, or a long answer that waits for the pending transactions.
     #[inline]
     pub(in crate::pipeline) fn admit(&mut self, bytes: usize) {
         assert!(
@@ -140,7 +141,8 @@ impl WriteAdmission {
         WriteSums { admitted: self.admitted, applied: self.applied }
     }
 
-    /// The limit is a snapshot's credit, unless the leader `awaits_voter`.
+    /// Sets the limit for the admitted bytes. Its cause is a snapshot's credit, unless `awaits_voter` names
+    /// one.
     pub(in crate::pipeline) fn set_admitted_max(&mut self, bytes: u64, awaits_voter: Option<Pause>) {
         (self.admitted_max, self.pause_at_max) = (bytes, awaits_voter.unwrap_or(Pause::SlowSnapshot));
     }
@@ -175,8 +177,8 @@ impl WriteAdmission {
         }
     }
 
-    /// Once a turn, after [`release`](Self::release). `queues` has the queues that are above the mark for resuming. Returns the
-    /// links that are not waited for any more.
+    /// Checks the send queues that are longer than `link_resume_bytes`. Returns the links for which writes
+    /// stop waiting now. Called once a turn, after [`release`](Self::release).
     pub(in crate::pipeline) fn watch_links(&mut self, queues: &[LinkQueue], now_ms: u64) -> Vec<LinkId> {
         self.links.watch(queues, self.admitted == self.applied, now_ms)
     }
@@ -187,7 +189,7 @@ impl WriteAdmission {
 pub(in crate::pipeline) struct LinkQueue {
     pub(in crate::pipeline) link: LinkId,
     pub(in crate::pipeline) queued_bytes: usize,
-    /// The sum since the link came up.
+    /// The bytes sent since the link came up.
     sent_bytes: u64,
 }
 
@@ -203,13 +205,13 @@ impl LinkQueue {
 
 /// Pauses writes for a follower that is slightly slower than the quorum, but not for a much slower one or a dead one.
 ///
-/// The bound on what is in flight keeps the quorum's queues short. Any other follower drifts behind, even on
-/// an equal link, until its queue overflows. So writes pause while a long queue drains, until it has shrunk by
-/// what may be in flight. While the quorum still works on that, the pause costs nothing. Only the time in which it
-/// has nothing to do is charged.
+/// The limit of writes in flight keeps the queues of the quorum's followers short. Any other follower drifts
+/// behind, even on an equally fast link, until its queue overflows. So writes pause while a long queue
+/// drains, until it has shrunk by that limit. While the quorum still has writes to commit, the pause costs
+/// nothing. So only the time in which the quorum is idle is *charged* against [`LINK_WAIT_MS`].
 ///
 /// The queue of a stalled link does not drain, so writes continue. That time is charged too. A follower that
-/// resumes in time is waited for again, so a short stall during a burst does not cost it its place.
+/// resumes in time is waited for again, so a short stall during a burst does not disconnect it.
 #[derive(Debug, Default)]
 struct LinkThrottle {
     pause_bytes: usize,
@@ -223,7 +225,7 @@ struct LinkThrottle {
     is_charged: bool,
 }
 
-/// A queue that is above the mark for resuming.
+/// A send queue that is longer than `link_resume_bytes`.
 #[derive(Debug)]
 struct LongQueue {
     link: LinkId,
@@ -236,11 +238,11 @@ struct LongQueue {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// The queue has not reached the mark for pausing.
+    /// The queue has not reached `pause_bytes`.
     Growing,
     /// Writes pause, unless the link is stalled.
     Awaited,
-    /// The time for waiting ran out while it was awaited.
+    /// [`LINK_WAIT_MS`] was used up, so writes no longer wait for this queue.
     TooSlow,
 }
 
@@ -361,21 +363,21 @@ mod tests {
         outcome
     }
 
-    fn assert_keeps_its_place(outcome: &Outcome, spare_bytes: usize) {
+    fn assert_stays_connected(outcome: &Outcome, spare_bytes: usize) {
         assert!(!outcome.is_too_slow, "{outcome:?}");
         let limit_bytes = BUDGET.link_queue_bytes(limits::FRAME_BYTES_DEFAULT) + spare_bytes;
         assert!(outcome.longest_queue_bytes < limit_bytes, "{outcome:?}");
     }
 
-    /// Danger: the follower outside the quorum drifts behind until its link is closed. On the slowest links, it is taken
-    /// for dead between two steps.
+    /// Danger: the follower outside the quorum drifts behind until its link is closed. Or a very slow link
+    /// counts as stalled between two socket writes.
     #[test]
     fn slightly_slower_follower_pauses_writes() {
         for (first, second) in
             [(FAST, 62_000), (FAST, 55_000), (FAST, 40_000), (5_000, 4_000), (2_000, 1_900)]
         {
             let outcome = run(BUSY, first, |_| second);
-            assert_keeps_its_place(&outcome, 0);
+            assert_stays_connected(&outcome, 0);
             assert!(outcome.committed_bytes > second * 9_500, "{second}: {outcome:?}");
         }
     }
@@ -388,7 +390,7 @@ mod tests {
             let stall = begin_ms..begin_ms + STALL_MS;
             let outcome = run(BUSY, FAST, |now_ms| if stall.contains(&now_ms) { 0 } else { 55_000 });
             // The writes during the stall may need spare memory.
-            assert_keeps_its_place(&outcome, FAST * STALL_MS as usize);
+            assert_stays_connected(&outcome, FAST * STALL_MS as usize);
         }
     }
 
@@ -412,7 +414,7 @@ mod tests {
         assert!(outcome.longest_wait_ms <= LINK_STALL_MS, "{outcome:?}");
     }
 
-    /// Danger: something is prepared on top of a closeSession whose changes are not noted.
+    /// Danger: a write is prepared on top of a large closeSession, whose changes are not tracked as pending.
     #[test]
     fn draining_ends_when_everything_is_applied() {
         let mut admission = WriteAdmission::new(BUDGET);

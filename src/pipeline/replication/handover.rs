@@ -34,7 +34,7 @@ impl Handover {
     }
 }
 
-/// The other server under which this one serves.
+/// The leader that this server follows or observes, once it is synchronized.
 pub(in crate::pipeline) fn followed_leader(node: &Node) -> Option<ServerId> {
     match node.role() {
         Role::Following { leader, active: true } | Role::Observing { leader, active: true } => Some(leader),

@@ -13,7 +13,7 @@ use zkfast_wire::{
 };
 use zkfast_zab::{Effect, Event, Hint, LinkId, Node};
 
-/// The time for `zab`. On a standalone server it decides nothing, so the clock is not read.
+/// The time for `zab`. A standalone server has no timeouts there, so it saves reading the clock.
 fn now_ms(context: &TurnContext) -> u64 {
     if context.is_member { context.clock.now_ms() } else { context.now_ms }
 }
@@ -21,9 +21,9 @@ fn now_ms(context: &TurnContext) -> u64 {
 /// Owns the order of transactions.
 pub(super) struct Replication {
     node: Node,
-    /// Asked for and not carried out yet, oldest first.
+    /// The effects that are not carried out yet, oldest first.
     effects: Vec<Effect>,
-    /// Events that effects led to. They are delivered before any other.
+    /// Events that effects have caused. They are delivered before any other event.
     queued: VecDeque<Event>,
     /// A commit that is deferred until the current events are delivered, or an effect needs the tree.
     pub(super) deferred_commit: Option<Zxid>,
@@ -47,13 +47,13 @@ impl Replication {
         self.node.step(now_ms(context), event, &mut self.effects);
     }
 
-    /// See [`Node::propose`].
+    /// On a leader: proposes a batch of prepared writes, and calls `send` for each follower's link.
     pub(super) fn propose(&mut self, context: &TurnContext, batch: &Proposals, send: impl FnMut(LinkId)) {
         assert!(self.effects.is_empty(), "a batch must not overtake an effect");
         self.node.propose(now_ms(context), batch, send);
     }
 
-    /// See [`Node::accept`].
+    /// The fast path for a received batch. If this returns false, the caller must deliver it as an event.
     pub(super) fn accept(&mut self, context: &TurnContext, link: LinkId, batch: &Batch) -> bool {
         self.effects.is_empty() && self.node.accept(now_ms(context), link, batch)
     }
@@ -90,15 +90,15 @@ impl Replication {
         std::mem::take(&mut self.effects)
     }
 
-    /// Takes back the emptied list of [`take_effects`](Self::take_effects), for its memory.
+    /// Takes back the emptied list of [`take_effects`](Self::take_effects), to reuse its allocation.
     pub(super) fn reuse(&mut self, emptied: Vec<Effect>) {
         if self.effects.is_empty() {
             self.effects = emptied;
         }
     }
 
-    /// A standalone server has used up its epoch's counter and has nothing in flight: it goes on in the next epoch by itself, as
-    /// Apache's does (ZOOKEEPER-1277).
+    /// Begins the next epoch on a standalone server that has used up its zxids and has nothing in flight.
+    /// Apache's server does the same (ZOOKEEPER-1277).
     pub(super) fn begin_next_epoch(&mut self) {
         let epoch = self.node.committed().epoch();
         self.node = Node::alone(Zxid::new(Epoch(epoch.0 + 1), 0));

@@ -24,7 +24,8 @@ impl Reconfiguration {
         Self { rules, listener: Some(listener), reported: None }
     }
 
-    /// The text of the configuration that a request makes under `zxid`, or the code of its refusal. The checks are in Apache's order.
+    /// Validates a reconfig, in the order of Apache's checks. Returns the text of the new configuration with
+    /// `zxid` as its version, or the error code.
     #[cold]
     pub(in crate::pipeline) fn decide(
         &self,
@@ -97,7 +98,7 @@ impl Reconfiguration {
     }
 }
 
-/// For a log line.
+/// Formats a configuration for a log line.
 pub(in crate::pipeline) fn in_one_line(ensemble: &impl ToString) -> String {
     ensemble.to_string().replace('\n', ", ")
 }

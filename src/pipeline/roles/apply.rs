@@ -15,10 +15,11 @@ use zkfast_config::limits;
 use zkfast_wire::{OpCode, Zxid};
 
 impl ServingRole {
-    /// Applies everything proposed through `through`, oldest first, and adds a step for each to the batch.
+    /// Applies all transactions up to `through`, oldest first. Each becomes a *step* in the next batch for
+    /// the client cores.
     ///
     /// # Panics
-    /// If what is committed is not what was proposed, or cannot be applied: the state would be wrong from here on.
+    /// If the tree would contain an uncommitted transaction, which would corrupt the state.
     pub(in crate::pipeline) fn commit<F: LogDisk>(&mut self, owners: &mut Owners<F>, through: Zxid) {
         if !self.is_established() {
             return self.replay(owners, through);
@@ -56,6 +57,7 @@ impl ServingRole {
         }
     }
 
+    /// Applies one transaction. The fast path needs the plan that this leader made when it prepared it.
     #[inline]
     fn apply_next<F: LogDisk>(&mut self, owners: &mut Owners<F>, zxid: Zxid) {
         let Owners { context, store, clients, .. } = owners;
@@ -76,6 +78,7 @@ impl ServingRole {
         store.state.apply_next_write(true, answer, &mut step.changes);
     }
 
+    /// Applies one transaction from its record.
     #[inline(never)]
     fn apply_next_record<F: LogDisk>(&mut self, owners: &mut Owners<F>, mut reply_to: Option<ReplyAddress>) {
         let Owners { store, clients, .. } = owners;
@@ -94,14 +97,14 @@ impl ServingRole {
         let closed_session = step.closed_session;
         owners.clients.fanout.add_step(step);
         match (self, closed_session) {
-            (Self::Leader(leader), Some(session)) => leader.learners.closed(session),
+            (Self::Leader(leader), Some(session)) => leader.learners.forget_session(session),
             (Self::Learner(learner), _) => learner.with(owners).answer_ready(),
             (Self::Leader(_) | Self::Suspended(_) | Self::ReadOnly | Self::Idle, _) => {}
         }
     }
 
-    /// Applies through `through` while no client is served: history that this server shares with its leader, or begins to
-    /// lead with.
+    /// Applies the transactions up to `through` while no client is served. They are the history that this
+    /// server shares with its leader, or with which it begins to lead.
     pub(in crate::pipeline) fn replay<F: LogDisk>(&mut self, owners: &mut Owners<F>, through: Zxid) {
         assert!(!self.is_established(), "what clients see is committed first");
         while let Some(applied) = owners.store.state.replay_next(through) {
@@ -127,7 +130,7 @@ impl ServingRole {
         );
     }
 
-    /// O105: how many were applied just now, and how long they took. `committed_ms`: when they were known to be committed.
+    /// Updates the metrics for `count` applied transactions, whose commit was known at `committed_ms` (O105).
     fn count_applied(&self, context: &TurnContext, state: &mut StateMachine, count: u64, committed_ms: i64) {
         let applied_ms = context.clock.wall_ms();
         let counters = &context.counters;

@@ -1,4 +1,8 @@
 //! The requests that a learner has forwarded to the leader and not yet answered (rows Q45, S10, S11, S23).
+//!
+//! A transaction does not name the server that forwarded it. So the learner **claims** an applied transaction
+//! for a request with the same session and xid, usually the oldest. If the match is ambiguous, the requests
+//! are **in doubt** until a sync with the leader completes.
 
 use crate::{
     pipeline::{
@@ -21,20 +25,22 @@ pub(super) struct Forwarded {
     request_bytes: usize,
     forwarded_count: u64,
     answered_count: u64,
-    /// Before this place the leader may have refused or dropped some ([`Self::doubt`]).
-    doubted: u64,
+    /// Requests before this position are in doubt: the leader may have refused or dropped some.
+    doubt_end: u64,
     /// Answers that wait for earlier requests.
     later: VecDeque<Queued>,
     /// Answers that also wait for a sync with the leader.
     syncs: VecDeque<Queued>,
     pub(super) syncs_sent: u64,
-    /// These two maps are sorted, so that a simulator seed replays in the same order.
+    /// The connections that wait to resume each session, with their timeouts. This map and the next are
+    /// sorted, so that a simulator seed replays in the same order.
     revalidations: BTreeMap<SessionId, VecDeque<(ConnectionId, i32)>>,
+    /// The touches for the next PING, with their timeouts in milliseconds.
     touched: BTreeMap<SessionId, i32>,
 }
 
 impl Forwarded {
-    /// Notes a request that the caller has sent itself.
+    /// Records a request that the caller sends to the leader.
     #[inline]
     pub(super) fn push(&mut self, pending: PendingRequest) {
         self.request_bytes += pending.body_bytes();
@@ -42,7 +48,7 @@ impl Forwarded {
         self.requests.push_back(Some(pending));
     }
 
-    /// Whether as much is under way as may be.
+    /// Whether the requests in flight have reached their limit, in number or in bytes.
     pub(super) fn is_full(&self, bytes_max: usize) -> bool {
         let count = self.len();
         count >= limits::FORWARDED_REQUESTS || self.request_bytes + count * ENTRY_BYTES >= bytes_max
@@ -57,16 +63,16 @@ impl Forwarded {
         self.requests.is_empty() && self.syncs.is_empty()
     }
 
-    /// Whether the transaction came of the oldest request.
+    /// Whether the transaction matches the oldest request.
     #[inline]
     pub(super) fn is_oldest(&self, header: &TxnHeader) -> bool {
-        matches!(self.requests.front(), Some(Some(oldest)) if oldest.became(header))
+        matches!(self.requests.front(), Some(Some(oldest)) if oldest.matches(header))
     }
 
-    /// Takes the oldest request, if the transaction came of it. The leader orders a learner's requests as they come and each
-    /// becomes one transaction (Q45).
+    /// Takes the oldest request, if the transaction matches it. The leader keeps the order of a learner's
+    /// requests, and each becomes one transaction (Q45).
     pub(super) fn claim(&mut self, header: &TxnHeader) -> Option<PendingRequest> {
-        self.claim_oldest(|oldest| oldest.became(header))
+        self.claim_oldest(|oldest| oldest.matches(header))
     }
 
     /// Like [`Self::claim`], for a refusal that may belong to another server. Takes only a request whose client has
@@ -79,28 +85,28 @@ impl Forwarded {
         let is_current = |pending: &PendingRequest| {
             pending.reply_to().is_some_and(|reply_to| Some(reply_to.connection) == current)
         };
-        self.claim_oldest(|oldest| oldest.became(header) && !is_current(oldest))
+        self.claim_oldest(|oldest| oldest.matches(header) && !is_current(oldest))
     }
 
-    fn claim_oldest(&mut self, is_it: impl Fn(&PendingRequest) -> bool) -> Option<PendingRequest> {
-        let claimed = self.requests.pop_front_if(|oldest| oldest.as_ref().is_some_and(is_it))??;
+    fn claim_oldest(&mut self, is_match: impl Fn(&PendingRequest) -> bool) -> Option<PendingRequest> {
+        let claimed = self.requests.pop_front_if(|oldest| oldest.as_ref().is_some_and(is_match))??;
         self.request_bytes -= claimed.body_bytes();
         self.answered_count += 1;
         self.skip_answered();
         Some(claimed)
     }
 
-    /// Takes a younger request, if the transaction came of that, and leaves those before it.
+    /// Takes any request that the transaction matches, and leaves the older requests queued.
     ///
-    /// None is taken whose own connection waits for the answer to an earlier one: the client would get them in the wrong order.
+    /// A request is not taken if its connection has an older one: the replies would be out of order.
     pub(super) fn claim_later(&mut self, header: &TxnHeader) -> Option<PendingRequest> {
-        let place = self.place_of(header)?;
+        let position = self.position_of(header)?;
         let connection = |entry: &Option<PendingRequest>| Some(entry.as_ref()?.reply_to()?.connection);
-        let own = connection(&self.requests[place]);
-        if self.requests.iter().take(place).any(|earlier| own.is_some() && connection(earlier) == own) {
+        let own = connection(&self.requests[position]);
+        if self.requests.iter().take(position).any(|earlier| own.is_some() && connection(earlier) == own) {
             return None;
         }
-        let claimed = self.requests[place].take()?;
+        let claimed = self.requests[position].take()?;
         self.request_bytes -= claimed.body_bytes();
         self.skip_answered();
         Some(claimed)
@@ -108,11 +114,11 @@ impl Forwarded {
 
     /// Whether the transaction looks like the answer to one of the requests.
     pub(super) fn has_match(&self, header: &TxnHeader) -> bool {
-        self.place_of(header).is_some()
+        self.position_of(header).is_some()
     }
 
-    fn place_of(&self, header: &TxnHeader) -> Option<usize> {
-        self.requests.iter().position(|entry| entry.as_ref().is_some_and(|pending| pending.became(header)))
+    fn position_of(&self, header: &TxnHeader) -> Option<usize> {
+        self.requests.iter().position(|entry| entry.as_ref().is_some_and(|pending| pending.matches(header)))
     }
 
     fn skip_answered(&mut self) {
@@ -121,7 +127,7 @@ impl Forwarded {
         }
     }
 
-    /// Takes so many of the oldest requests, which will not become transactions any more.
+    /// Takes the `count` oldest requests, which the leader has skipped.
     fn take_skipped(&mut self, count: usize) -> Vec<PendingRequest> {
         let skipped: Vec<_> = self.requests.drain(..count).flatten().collect();
         self.request_bytes -= skipped.iter().map(PendingRequest::body_bytes).sum::<usize>();
@@ -133,20 +139,19 @@ impl Forwarded {
     /// Notes that the leader may have refused or skipped a request. Returns whether a sync is needed to find out: once
     /// the sync completes, each earlier request has become a transaction or never will.
     pub(super) fn doubt(&mut self, header: &TxnHeader) -> bool {
-        if self.doubted == self.forwarded_count {
+        if self.doubt_end == self.forwarded_count {
             return false;
         }
         let is_new =
-            self.place_of(header).is_some_and(|place| self.answered_count + place as u64 >= self.doubted);
+            self.position_of(header).is_some_and(|position| self.answered_count + position as u64 >= self.doubt_end);
         if is_new {
-            self.doubted = self.forwarded_count;
+            self.doubt_end = self.forwarded_count;
         }
         is_new
     }
 
-    /// Whether it is not known yet of some request whether it was refused or dropped.
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.answered_count < self.doubted
+        self.answered_count < self.doubt_end
     }
 
     /// Queues an answer after all forwarded requests.
@@ -154,7 +159,7 @@ impl Forwarded {
         self.later.push_back(Queued { after: self.forwarded_count, answer });
     }
 
-    /// An answer for which nothing has to be waited any more.
+    /// Takes the next queued answer whose earlier requests are all answered.
     pub(super) fn take_ready(&mut self) -> Option<LaterAnswer> {
         let answered = self.answered_count;
         self.later.pop_front_if(|queued| queued.after <= answered).map(|queued| queued.answer)
@@ -165,7 +170,7 @@ impl Forwarded {
         self.later.front().is_some_and(|queued| queued.after <= self.answered_count)
     }
 
-    /// Notes a sync that is on its way to the leader as this.
+    /// Queues an answer that waits for a sync. Returns the sync request for the leader.
     pub(super) fn sync(&mut self, answer: LaterAnswer) -> Box<ForwardedRequest> {
         let request = answer.to_sync();
         self.syncs.push_back(Queued { after: self.forwarded_count, answer });
@@ -188,9 +193,9 @@ impl Forwarded {
     /// Takes the oldest sync that precedes the oldest request, if `header` is that request's transaction. The leader's
     /// answer to the sync was lost (S25).
     pub(super) fn synced_before(&mut self, header: &TxnHeader) -> Option<LaterAnswer> {
-        let is_it = self.is_oldest(header);
+        let is_match = self.is_oldest(header);
         let answered = self.answered_count;
-        self.syncs.pop_front_if(|queued| is_it && queued.after <= answered).map(|queued| queued.answer)
+        self.syncs.pop_front_if(|queued| is_match && queued.after <= answered).map(|queued| queued.answer)
     }
 
     /// Drops the writes and touches of closed connections, except closeSession, so that they are not resent. `current`
@@ -208,12 +213,12 @@ impl Forwarded {
             }
         }
         self.skip_answered();
-        // The next leader would take this server for the one where they live.
+        // A touch would make the next leader assume that the session is still connected here.
         self.touched.retain(|session, _| current(*session).is_some());
     }
 
-    /// Takes the resumptions of those sessions out of the syncs: the last leader agreed to them, but did not
-    /// confirm them.
+    /// Takes the unconfirmed resumptions of the wanted sessions out of the syncs. The last leader has
+    /// revalidated these sessions, but has not completed their syncs.
     pub(super) fn take_resumptions(
         &mut self,
         is_wanted: impl Fn(SessionId) -> bool,
@@ -392,9 +397,9 @@ mod tests {
         forwarded.answer_later(later(1, 8));
         assert!(forwarded.claim_later(&header(9, 7)).is_none(), "of another server");
         assert_eq!((forwarded.requests.len(), forwarded.request_bytes), (4, 40));
-        assert!(forwarded.doubt(&header(3, 7)) && !forwarded.doubt(&header(3, 7)), "asked once");
+        assert!(forwarded.doubt(&header(3, 7)) && !forwarded.doubt(&header(3, 7)), "one sync is enough");
         forwarded.sync(LaterAnswer::Doubt { session: SessionId(3) });
-        let claimed = forwarded.claim_later(&header(3, 7)).expect("it is one of them");
+        let claimed = forwarded.claim_later(&header(3, 7)).expect("a matching request");
         assert_eq!(claimed.reply_to(), Some(reply_address(3, 7)));
         forwarded.push(write(5, 7, 10));
         assert_eq!(
@@ -404,10 +409,10 @@ mod tests {
         );
         assert!(forwarded.claim(&header(1, 7)).is_some());
         assert!(forwarded.is_in_doubt() && !forwarded.has_ready());
-        let (skipped, _) = forwarded.synced().expect("it was asked");
+        let (skipped, _) = forwarded.synced().expect("a sync was sent");
         assert_eq!(reply_addresses(&skipped), [reply_address(2, 7), reply_address(4, 7)]);
         assert!(!forwarded.is_in_doubt() && forwarded.has_ready());
-        assert!(forwarded.claim(&header(5, 7)).is_some(), "it was asked behind the sync");
+        assert!(forwarded.claim(&header(5, 7)).is_some(), "it was sent after the sync");
         assert!(forwarded.is_empty() && forwarded.request_bytes == 0);
         assert_eq!(forwarded.answered_count, forwarded.forwarded_count);
 
@@ -422,13 +427,13 @@ mod tests {
         assert!(forwarded.is_empty());
         assert_eq!(forwarded.answered_count, forwarded.forwarded_count);
 
-        // Who opens a session is not answered by the end of one.
+        // A closeSession does not answer a request to open that session.
         let connection = reply_address(5, 0).connection;
         forwarded.push(PendingRequest::Open { session: SessionId(5), connection, timeout_ms: 1 });
         let end = TxnHeader { kind: OpCode::CloseSession, ..header(5, 0) };
         assert!(forwarded.claim(&end).is_none() && forwarded.claim_later(&end).is_none());
-        let made = TxnHeader { kind: OpCode::CreateSession, ..header(5, 0) };
-        assert!(forwarded.claim(&made).is_some());
+        let created = TxnHeader { kind: OpCode::CreateSession, ..header(5, 0) };
+        assert!(forwarded.claim(&created).is_some());
     }
 
     /// Danger (S25): at the end of an epoch a request is sent twice, omitted, or overtaken by a later one.
@@ -450,7 +455,7 @@ mod tests {
         forwarded.push(open);
         assert_eq!(forwarded.synced_before(&header(1, 1)), None);
         assert!(forwarded.claim(&header(1, 1)).is_some());
-        assert_eq!(forwarded.synced_before(&header(2, 3)), None, "somebody else's");
+        assert_eq!(forwarded.synced_before(&header(2, 3)), None, "another session's transaction");
         let create = OpCode::CreateSession.to_i32();
         let expected = [
             (1, 2, ForwardedRequest::SYNC),
@@ -468,7 +473,7 @@ mod tests {
         assert_eq!(
             (forwarded.requests.len(), forwarded.syncs.len()),
             (3, 2),
-            "asked again, and not answered yet"
+            "resent, and not answered yet"
         );
         let kinds: String = forwarded
             .take_unanswered()

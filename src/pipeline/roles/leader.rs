@@ -159,7 +159,7 @@ impl LeaderRole {
             while let Some((_, request)) = self.ordered.pop_front_if(|(zxid, _)| *zxid <= after) {
                 forwarded.push(request);
             }
-            match answer.syncs() {
+            match answer.sync_session() {
                 Some(_) => drop(forwarded.sync(answer)),
                 None => forwarded.answer_later(answer),
             }
@@ -358,8 +358,8 @@ impl<F: LogDisk> Orderer<'_, F> {
             return Err(WriteRefusal::SessionMoved);
         }
         let state = &self.store.state;
-        // A full disk still takes the end of a session, so that its locks are released.
-        let has_space = !self.log.lacks_space(state.batch().bytes() + bytes, self.context.now_ms)
+        // A closeSession may use the space that is reserved for it, so that the session's locks are released.
+        let has_space = !self.log.lacks_space(state.batch.bytes() + bytes, self.context.now_ms)
             || op == OpCode::CloseSession && self.log.has_space_to_close(state.tree().ephemerals_of(session));
         if has_space { Ok(()) } else { Err(WriteRefusal::FullDisk) }
     }
@@ -386,7 +386,7 @@ impl<F: LogDisk> Orderer<'_, F> {
             }
             (OpCode::CloseSession, _) => {
                 self.propose(&proposal);
-                self.sessions.closing(session);
+                self.sessions.begin_close(session);
             }
             (OpCode::KEEPER, _) => self.store.propose_keeper(self.context, self.log, &proposal, body),
             _ => self.propose(&proposal),

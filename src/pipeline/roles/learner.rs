@@ -62,7 +62,7 @@ impl LearnerRole {
         Forwarder { forwarded, observers, revalidations, context, store, clients }
     }
 
-    /// The leader gets these with the next PING (S11).
+    /// Collects touches, which the leader gets with the next PING (S11).
     pub(super) fn touch(&mut self, sessions: &SessionTable, touched: &[Touched]) {
         for touch in touched.iter().filter(|touch| sessions.is_current(touch)) {
             self.forwarded.touch(touch.session, touch.timeout_ms);
@@ -101,7 +101,7 @@ impl Forwarder<'_> {
         }
     }
 
-    /// A write of the session is about to go to the leader.
+    /// Records that a write of the session is about to go to an Apache server ([`HeldRevalidations`]).
     #[inline]
     pub(super) fn note_write(&mut self, session: SessionId) {
         if !self.store.replication.node().upstream().is_zkfast() {
@@ -123,7 +123,7 @@ impl Forwarder<'_> {
         self.forward(PendingRequest::Open { session, connection, timeout_ms });
     }
 
-    /// A client that names its session, of which the leader knows whether it is alive (S10).
+    /// Forwards a session's resumption as a revalidation: only the leader knows whether it is alive (S10).
     pub(super) fn forward_resume(&mut self, connection: ConnectionId, session: SessionId, timeout_ms: i32) {
         // Close the earlier connection first: its requests must not reach the leader after the revalidation.
         self.clients.leave_earlier(session, connection);
@@ -163,7 +163,7 @@ impl Forwarder<'_> {
 
     // As an observer master
 
-    /// False if the observer must be disconnected.
+    /// Relays an observer's request to the leader. Returns false if the observer must be disconnected.
     #[must_use]
     pub(in crate::pipeline) fn relay_request(
         &mut self,
@@ -176,7 +176,8 @@ impl Forwarder<'_> {
         self.observers.relay_request(&mut self.store.replication, link, request)
     }
 
-    /// A client has come to an observer with its session. From now on nothing else of that session is relayed or forwarded.
+    /// Relays the revalidation of a session that is resumed on an observer. From now on, only that observer's
+    /// requests for the session reach the leader.
     pub(in crate::pipeline) fn relay_revalidation(
         &mut self,
         link: LinkId,
@@ -201,15 +202,15 @@ impl Forwarder<'_> {
         self.observers.relay_touches(self.context, &self.store.state, self.forwarded, link, data);
     }
 
-    // Answers that are no transaction
+    // Answers without a transaction
 
-    /// Answers after everything that this server has forwarded: from its own tree, or once the leader has confirmed that the rest
-    /// is committed, too (S23).
+    /// Queues an answer after all requests that this server has forwarded. Some answers, such as that to a
+    /// `sync`, also wait for a sync with the leader (S23).
     ///
     /// A resuming client must see the results of all its earlier requests, through any server. Requests that the
     /// leader has received are ordered before the sync. The others are refused, because the session has moved here.
     pub(super) fn answer_in_turn(&mut self, answer: LaterAnswer) {
-        if answer.syncs().is_some() {
+        if answer.sync_session().is_some() {
             let request = self.forwarded.sync(answer);
             self.store.replication.deliver(self.context, Event::Forward { request });
         } else {
@@ -218,8 +219,7 @@ impl Forwarder<'_> {
         }
     }
 
-    /// The leader has completed the oldest sync. All that was committed before it came before it on the link, so it is
-    /// applied here.
+    /// Completes the oldest sync. All earlier commits preceded it on the link, so they are applied here.
     pub(in crate::pipeline) fn synced(&mut self) {
         // `None` if the sync was sent in an earlier role.
         let Some((skipped, answer)) = self.forwarded.synced() else { return };
@@ -232,7 +232,7 @@ impl Forwarder<'_> {
         }
     }
 
-    /// Sends the answers that wait for no forwarded request any more.
+    /// Sends the answers whose earlier requests are all answered.
     #[inline]
     pub(super) fn answer_ready(&mut self) {
         while let Some(answer) = self.forwarded.take_ready() {
@@ -242,7 +242,7 @@ impl Forwarder<'_> {
         }
     }
 
-    // Whose transaction it is
+    // Matching transactions to requests
 
     /// Returns the reply address for an applied transaction, if a client of this server requested it. `has_leader`
     /// allows a sync to resolve an ambiguous match.
@@ -265,6 +265,7 @@ impl Forwarder<'_> {
         self.answered_by(&pending, header)
     }
 
+    /// The reply address for a request that the transaction has answered.
     fn answered_by(&mut self, pending: &PendingRequest, header: &TxnHeader) -> Option<ReplyAddress> {
         if let PendingRequest::Open { connection, .. } = *pending
             && header.kind == OpCode::Error
@@ -278,10 +279,11 @@ impl Forwarder<'_> {
         pending.reply_to()
     }
 
-    /// Closes the connection that a session has left, if one of its requests has the number of this transaction. Returns whether it did.
+    /// Closes the connection that a session has left, if one of its requests has the xid of this transaction.
+    /// Returns whether it did.
     ///
-    /// The client may have reused that number on its new connection. It would then get a success here for a write that
-    /// the leader will refuse.
+    /// The client may have reused that xid on its new connection. It would then get a success here for a
+    /// write that the leader will refuse.
     #[cold]
     fn close_if_ambiguous(&mut self, header: &TxnHeader) -> bool {
         // Any server may close a session.
@@ -313,8 +315,9 @@ impl Forwarder<'_> {
         None
     }
 
-    /// A transaction looks like the answer to a request that is not the next to be answered, or like its refusal: sends the leader
-    /// a sync, whose answer comes after those to all that was forwarded so far. A request that has none by then will get none.
+    /// Sends a sync if a transaction matches a request other than the oldest, or looks like its refusal. The
+    /// sync completes after all requests that were forwarded so far. A request that has no transaction by
+    /// then will get none.
     ///
     /// Apache's leader drops some malformed requests, whose clients would wait forever. But a transaction does not
     /// name the server that forwarded it, and a client may restart its numbering on each connection, as kazoo does.
@@ -329,7 +332,7 @@ impl Forwarder<'_> {
     fn resolve_doubt(&mut self, header: &TxnHeader, has_leader: bool) {
         if self.forwarded.doubt(header) && has_leader {
             let request = self.forwarded.sync(LaterAnswer::Doubt { session: header.session });
-            // Not at once: transactions are being applied.
+            // The event is queued, because transactions are being applied.
             self.store.replication.queue(Event::Forward { request });
         }
     }
@@ -340,7 +343,8 @@ impl Forwarder<'_> {
 pub(super) fn refusal_of(store: &ReplicatedStore, write: &Write) -> Option<ErrorCode> {
     let (node, decode) =
         (store.replication.node(), || Request::decode(write.op, &mut Decoder::new(&write.body)));
-    // An Apache leader does not enforce this server's memory limit. A zkfast leader does, and also sees the prepared transactions.
+    // An Apache leader does not enforce this server's memory limit. A zkfast leader (one that records moves)
+    // does, and also sees the prepared transactions.
     if store.memory.is_refusing()
         && !node.upstream().records_moves()
         && decode().is_ok_and(|request| store.memory.refuses(store.state.tree(), &request))
@@ -348,11 +352,11 @@ pub(super) fn refusal_of(store: &ReplicatedStore, write: &Write) -> Option<Error
         return Some(memory_guard::REFUSAL);
     }
     if write.op == OpCode::KEEPER {
-        // The leader may have changed since the client core took it.
+        // The leader may have changed since the client core accepted the write.
         return node.upstream().lacks_keeper_writes().then_some(WriteRefusal::LeaderLacksKeeper.code());
     }
-    // An Apache leader never answers a write that it cannot deserialize. 3.9.7 repeats a zxid, and then
-    // commits nothing.
+    // An Apache leader never answers a write that it cannot deserialize. Version 3.9.7 repeats a zxid, and
+    // then commits nothing.
     let is_answered =
         node.upstream().records_moves() || decode().is_ok_and(|request| !has_null_acl(&request));
     (!is_answered).then_some(ErrorCode::MARSHALLING_ERROR)

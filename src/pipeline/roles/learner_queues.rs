@@ -11,14 +11,13 @@ const WORK_PER_TURN: usize = 32;
 /// An emptied queue with space for more requests is freed.
 const SPARE_CAPACITY_MAX: usize = 1024;
 
-/// A request forwarded by a learner.
 #[derive(Debug)]
 pub(super) struct LearnerRequest {
     pub(super) link: LinkId,
     pub(super) request: BatchedRequest,
     /// The session has since moved to another server. This request must not be applied after the requests sent there.
     pub(super) is_left: bool,
-    /// Its body was dropped for lack of memory: it is refused.
+    /// The body was dropped for lack of memory, so the request will be refused.
     pub(super) is_shed: bool,
     /// Set if this entry is not a client's request, but a record that the leader adds.
     pub(super) record: Option<ResumeRecord>,
@@ -33,10 +32,11 @@ pub(super) enum ResumeRecord {
     Timeout,
 }
 
-/// One queue for each learner that has requests. Any order between two learners is one that the network could have made.
+/// One queue for each learner that has requests. Reordering between learners is safe, because the network
+/// could cause any such order too.
 #[derive(Debug, Default)]
 pub(super) struct LearnerQueues {
-    /// None is empty. It is the turn of the first.
+    /// No queue is empty. The first one is served now.
     queues: VecDeque<VecDeque<LearnerRequest>>,
     /// The work taken from the first queue in its current turn.
     work: usize,

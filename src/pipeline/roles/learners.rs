@@ -11,17 +11,17 @@ use zkfast_zab::LinkId;
 /// The server through which a session writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Owner {
-    /// A connection of this server's own.
+    /// This server.
     Here,
-    /// A learner.
     Learner(LinkId),
 }
 
-/// Where a session lives.
+/// A session's owner, and how it was determined.
 #[derive(Clone, Copy, Debug)]
 struct Ownership {
     owner: Owner,
-    /// The session was created or resumed there in this epoch. Otherwise that server was merely the first to write for it.
+    /// The session was created or resumed on the owner in this epoch. If false, the owner was merely the
+    /// first server to forward one of its writes.
     is_granted: bool,
 }
 
@@ -35,7 +35,6 @@ struct Timeouts {
 /// How long the time of a learner's last report is kept, once the table is large.
 const REPORT_KEPT_MS: u64 = 3_600_000;
 
-/// A leader's state for its learners' clients.
 #[derive(Debug, Default)]
 pub(super) struct LearnersClients {
     pub(super) requests: LearnerQueues,
@@ -53,14 +52,15 @@ pub(super) fn empty_request(session: SessionId) -> BatchedRequest {
 }
 
 impl LearnersClients {
-    /// Beyond `bytes_max` a long request is shed. Apache's learners bound only the number of their requests, and the link cannot be
-    /// paused, since it also carries the acknowledgements.
+    /// Queues a request. Once the queues hold `bytes_max`, a long request is *shed*: it loses its body, and
+    /// will be refused. Apache's learners bound only the number of their requests, and the link cannot be
+    /// paused, because it also carries the acknowledgements.
     #[inline]
     pub(super) fn push(&mut self, link: LinkId, mut request: BatchedRequest, bytes_max: usize) {
         let is_over = self.requests.bytes >= bytes_max;
         let is_shed = is_over && request.body.len() > ENTRY_BYTES;
         if is_over {
-            // A short body would keep all that was read with it.
+            // A short body is copied, or it would keep the link's whole read buffer allocated.
             request.body = if is_shed { Bytes::new() } else { Bytes::copy_from_slice(&request.body) };
         }
         self.requests.push(LearnerRequest { link, request, is_left: false, is_shed, record: None });
@@ -98,17 +98,16 @@ impl LearnersClients {
         *timeouts = Timeouts { last_ms: timeout_ms, longest_ms: timeouts.longest_ms.max(timeout_ms) };
     }
 
-    /// The last of these in this epoch.
+    /// The timeout of the session's last resumption in this epoch.
     pub(super) fn timeout_ms(&self, session: SessionId) -> Option<i32> {
         self.timeouts.get(&session).map(|timeouts| timeouts.last_ms)
     }
 
-    /// The longest of these in this epoch.
+    /// The longest timeout of the session's resumptions in this epoch.
     pub(super) fn longest_timeout_ms(&self, session: SessionId) -> Option<i32> {
         self.timeouts.get(&session).map(|timeouts| timeouts.longest_ms)
     }
 
-    /// Records the time of a learner's touch report.
     pub(super) fn note_report(&mut self, link: LinkId, now_ms: u64) {
         if self.reports.len() > limits::QUORUM_LINKS_MAX {
             // Drop the links that have been closed for longer than sessions last.
@@ -159,13 +158,13 @@ impl LearnersClients {
         self.owners.get(&session).is_some_and(|known| known.owner != owner)
     }
 
-    pub(super) fn closed(&mut self, session: SessionId) {
+    pub(super) fn forget_session(&mut self, session: SessionId) {
         self.owners.remove(&session);
         self.touched_by.remove(&session);
         self.timeouts.remove(&session);
     }
 
-    /// Sessions of which an owner is known.
+    /// The number of sessions that have an owner.
     #[cfg(test)]
     pub(super) fn owners(&self) -> usize {
         self.owners.len()
@@ -176,18 +175,18 @@ impl LearnersClients {
 mod tests {
     use super::*;
 
-    /// S12: a session that moved must not be spoken for through the server that it left.
+    /// S12: the server that a session has left must not write for it.
     #[test]
     fn session_writes_through_one_server() {
         let mut clients = LearnersClients::default();
         let (a, b) = (Owner::Learner(LinkId(1)), Owner::Learner(LinkId(2)));
-        assert!(clients.check_owner(SessionId(1), a), "nobody spoke before");
+        assert!(clients.check_owner(SessionId(1), a), "the first writer becomes the owner");
         assert!(!clients.check_owner(SessionId(1), b));
         clients.own(SessionId(1), b);
         assert!(clients.check_owner(SessionId(1), b) && !clients.check_owner(SessionId(1), Owner::Here));
         assert!(clients.is_elsewhere(SessionId(1), a) && !clients.is_elsewhere(SessionId(1), b));
-        assert!(!clients.is_elsewhere(SessionId(2), a), "nobody knows");
-        clients.closed(SessionId(1));
+        assert!(!clients.is_elsewhere(SessionId(2), a), "it has no owner");
+        clients.forget_session(SessionId(1));
         assert!(clients.check_owner(SessionId(1), Owner::Here));
     }
 }

@@ -54,7 +54,7 @@ pub(super) enum ServingRole {
     Leader(LeaderRole),
     /// Forwards writes to the leader.
     Learner(LearnerRole),
-    /// The leader changes. Clients keep their connections, and wait for the next role.
+    /// During a leader change. Clients keep their connections, and wait for the next role.
     Suspended(Suspension),
     /// Has no leader, and serves read-only clients (S16).
     ReadOnly,
@@ -63,7 +63,6 @@ pub(super) enum ServingRole {
 }
 
 impl ServingRole {
-    /// The role of a standalone server.
     pub(super) fn standalone() -> Self {
         Self::Leader(LeaderRole::default())
     }
@@ -124,8 +123,8 @@ impl ServingRole {
         }
     }
 
-    /// Whether the role holds requests that cannot advance during a pause. Those that a learner has forwarded
-    /// can, unless it has stopped reading from its leader.
+    /// Whether the role holds requests that cannot advance during a pause. A learner's forwarded requests
+    /// still advance, unless it has stopped reading from its leader.
     pub(super) fn has_paused_requests(&self, are_reads_paused: bool) -> bool {
         match self {
             Self::Leader(leader) => leader.learners.requests.current().is_some(),
@@ -135,7 +134,7 @@ impl ServingRole {
         }
     }
 
-    /// Whether a client waits for an answer that is no transaction of this server's log.
+    /// Whether a client waits for an answer that does not come from a pending transaction of this server.
     pub(super) fn has_waiting(&self) -> bool {
         match self {
             Self::Leader(leader) => leader.has_waiting(),
@@ -167,12 +166,12 @@ impl ServingRole {
 
     // Changes of role
 
-    /// A role is established. Everything that clients will see is committed.
+    /// Begins to serve clients as a leader or a learner. The tree contains only committed transactions.
     pub(super) fn serve<F: LogDisk>(&mut self, owners: &mut Owners<F>, service: Service, epoch: Epoch) {
         let Owners { context, store, clients, .. } = owners;
-        let (shown, committed) = (store.state.last_applied(), store.replication.node().committed());
+        let (applied, committed) = (store.state.last_applied(), store.replication.node().committed());
         assert!(!self.is_established(), "a role ends before the next one begins");
-        assert!(shown <= committed, "clients would see {shown}, and {committed} is committed");
+        assert!(applied <= committed, "clients would see {applied}, and {committed} is committed");
         assert!(clients.fanout.step_count() == 0);
         context.options.lease.enter_epoch(epoch);
         let leads = service == Service::Leading;
@@ -180,9 +179,9 @@ impl ServingRole {
         if !serves_clients {
             self.end_suspension(context, clients, "this server leads now, with leaderServes=no");
         }
-        if store.unshown_members().is_some() {
-            let why = "the ensemble's configuration has changed without a transaction";
-            self.end_suspension(context, clients, why);
+        if store.unpublished_members().is_some() {
+            let reason = "the ensemble's configuration has changed without a transaction";
+            self.end_suspension(context, clients, reason);
         }
         let has_keeper_writes = !store.replication.node().upstream().lacks_keeper_writes();
         context.offer_keeper_writes(has_keeper_writes);
@@ -190,8 +189,8 @@ impl ServingRole {
         if !has_keeper_writes
             && matches!(self, Self::Suspended(suspension) if suspension.learner.forwarded.has_keeper_write())
         {
-            let why = "a ClickHouse Keeper write is under way, and the new leader lacks those";
-            self.end_suspension(context, clients, why);
+            let reason = "a ClickHouse Keeper write is under way, and the new leader lacks those";
+            self.end_suspension(context, clients, reason);
         }
         // The heartbeat precedes all client requests, so that the lease is fresh before any is answered.
         store.replication.queue(Event::Heartbeat { at_ms: context.now_ms });
@@ -208,7 +207,7 @@ impl ServingRole {
         let learner = if let Self::Suspended(suspension) = std::mem::replace(self, Self::Idle) {
             suspension.resume(owners, leads)
         } else {
-            store.show_members(context);
+            store.publish_members(context);
             if serves_clients {
                 send_readers(&mut store.state, &mut clients.fanout, Delivery::Serve);
             }
@@ -217,7 +216,7 @@ impl ServingRole {
         *self = if leads { Self::Leader(LeaderRole::default()) } else { Self::Learner(learner) };
         let Owners { context, store, clients, .. } = owners;
         context.set_serving(serves_clients);
-        clients.fanout.note_view(shown);
+        clients.fanout.note_view(applied);
         store.state.publish_metrics();
         let role = match store.replication.node().role() {
             Role::Following { leader, .. } => format!("following server {leader}"),
@@ -228,9 +227,9 @@ impl ServingRole {
             _ => "leading".to_owned(),
         };
         match serves_clients {
-            true => log::info!("{role} in epoch {}: serving clients at {shown}", epoch.0),
+            true => log::info!("{role} in epoch {}: serving clients at {applied}", epoch.0),
             false => log::info!(
-                "{role} in epoch {} at {shown}: clients use the other servers (leaderServes=no)",
+                "{role} in epoch {} at {applied}: clients use the other servers (leaderServes=no)",
                 epoch.0
             ),
         }
@@ -255,7 +254,7 @@ impl ServingRole {
         log::info!("not serving clients any more");
     }
 
-    /// The role ends, and its clients wait for the next one.
+    /// Ends the role, but keeps its clients connected until the next role begins.
     pub(super) fn suspend<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         let Owners { context, store, clients, .. } = owners;
         let learner = match self {
@@ -282,7 +281,7 @@ impl ServingRole {
             }
         };
         *self =
-            Self::Suspended(Suspension::new(learner, context.clock.now_ms(), store.state.applied_bytes()));
+            Self::Suspended(Suspension::new(learner, context.clock.now_ms(), store.state.applied_bytes));
         store.state.discard_prepared();
         clients.sessions.forget_deadlines();
         clients.fanout.note_view(store.state.last_applied());
@@ -290,10 +289,10 @@ impl ServingRole {
         log::info!("clients keep their connections, and wait for the next leader");
     }
 
-    /// Disconnects the clients after all, if they wait for the next epoch.
-    pub(super) fn end_suspension(&mut self, context: &TurnContext, clients: &mut ServedClients, why: &str) {
+    /// Ends a suspension, if there is one, and disconnects its clients.
+    pub(super) fn end_suspension(&mut self, context: &TurnContext, clients: &mut ServedClients, reason: &str) {
         if matches!(self, Self::Suspended(_)) {
-            log::info!("clients do not wait for the next epoch: {why}");
+            log::info!("clients do not wait for the next epoch: {reason}");
             self.drop_clients(context, clients);
         }
     }
@@ -319,7 +318,7 @@ impl ServingRole {
         self.end_suspension(context, clients, "no leader was elected in time");
         *self = Self::ReadOnly;
         context.options.lease.stand_alone();
-        store.show_members(context);
+        store.publish_members(context);
         send_readers(&mut store.state, &mut clients.fanout, Delivery::ServeReadOnly);
         context.set_serving(true);
         log::info!(

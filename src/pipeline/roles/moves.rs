@@ -2,10 +2,11 @@
 //!
 //! Only the leader knows through which server a session writes, and connections outlive the leader. Without the record:
 //!
-//! 1. A client sends a write through F, where it is delayed. It gives F up, resumes its session on G, and finds that the write
-//!    was not applied. It writes something newer.
+//! 1. A client sends a write through F, where it is delayed. The client leaves F, resumes its session on G,
+//!    and finds that the write was not applied. It writes a newer value.
 //! 2. The leader dies. F still has the old connection, and sends the write to the next leader.
-//! 3. That leader takes F for the session's server. The old write lands on the newer one, and G's client is refused.
+//! 3. That leader makes F the session's owner. The old write overwrites the newer value, and the client's
+//!    requests through G are refused.
 //!
 //! A resumed session's requests are answered only after its record is committed. So F applies the record
 //! before it serves in a later epoch, and closes the connection. The record is an error transaction, which
@@ -20,9 +21,10 @@ use zkfast_wire::{ErrorCode, ServerId, SessionId, TxnHeader, Xid};
 /// The bits of a record's request number that hold the server id. Clients number their requests from 0 upwards.
 const SERVER_BITS: i32 = (1 << 30) - 1;
 
-/// In a record after which no server keeps its connection.
+/// The server id in a record that makes every server close the session's connection.
 pub(super) const NO_SERVER: ServerId = ServerId(-1);
 
+/// The cxid of the record of a move to `server`. It is negative, unlike a client's.
 pub(super) const fn request_number(server: ServerId) -> i32 {
     i32::MIN | (server.0 as i32 & SERVER_BITS)
 }
@@ -32,7 +34,6 @@ pub(super) const fn is_record(cxid: i32) -> bool {
     cxid & !SERVER_BITS == i32::MIN
 }
 
-/// Whether this leader records moves.
 pub(super) fn are_recorded(replication: &Replication) -> bool {
     replication.node().extensions().keeps_connections
 }
@@ -42,12 +43,14 @@ pub(super) const fn record(session: SessionId, server: ServerId) -> Proposal<'st
     Proposal::refusal(session, Xid(request_number(server)), ErrorCode::SESSION_MOVED)
 }
 
-/// On an observer: its master, if that master does not have the leader record moves to this observer. Apache's masters do not.
+/// On an observer: its master, if the moves to this observer are not recorded. Apache's masters do not report
+/// them to the leader.
 pub(super) fn opaque_master(replication: &Replication) -> Option<ServerId> {
     replication.node().upstream().observer_master().filter(|_| !replication.node().upstream().records_moves())
 }
 
-/// On a learner: notes an applied SESSION_MOVED error, if it is such a record. Returns whether it is.
+/// On a learner: updates the session table if this SESSION_MOVED error is a move's record. Returns whether it
+/// is.
 ///
 /// The leader records a resumption on this server under the id of an [`opaque_master`].
 pub(super) fn note(

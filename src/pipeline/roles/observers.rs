@@ -3,10 +3,12 @@
 //! The leader sees the master and all its observers on one link, so it cannot tell when a session moves among them:
 //!
 //! 1. A client sends a write through observer A, where it is delayed. It resumes its session on B, and writes something newer.
-//! 2. The master relays A's write. It comes from the link that owns the session, and lands on the newer one.
+//! 2. The master relays A's write. It comes from the link that owns the session, and overwrites the newer
+//!    value.
 //!
-//! So the master keeps where each session was resumed last, and has the leader refuse the writes that come from elsewhere. It also has
-//! the leader record these [`moves`], which makes it safe for observers to keep their connections over a leader change.
+//! So the master tracks each session's **home**: the server on which it was last resumed. It asks the leader
+//! to refuse the writes from any other server. It also asks the leader to record these [`moves`], so that
+//! observers can safely keep their connections during a leader change.
 
 use super::{forwarded::Forwarded, learners::Owner, moves};
 use crate::pipeline::{
@@ -23,17 +25,17 @@ use zkfast_wire::{
 };
 use zkfast_zab::{Event, LinkId};
 
-/// Sessions that are kept before those that have ended are looked for.
-const SWEEP_FROM: usize = 1024;
+/// The number of homes from which those of ended sessions are removed.
+const SWEEP_HOMES_MIN: usize = 1024;
 
-/// For how long a session is kept that the tree lacks, milliseconds: this server may be behind the one that created it.
+/// How long the home of a session that the tree lacks is kept. This server may lag behind its creator.
 const UNKNOWN_KEPT_MS: u64 = 60_000;
 
-/// Where a session lives.
+/// The server that has a session's connection: this one, or one of its observers.
 #[derive(Clone, Copy, Debug)]
 struct Home {
     owner: Owner,
-    /// It was resumed there. Otherwise that observer has merely touched it, as Apache's does with each new session.
+    /// False if that observer has merely touched the session, as an Apache observer does for each new one.
     is_resumed: bool,
     timeout_ms: i32,
     since_ms: u64,
@@ -42,18 +44,18 @@ struct Home {
 /// The state for one link to the leader. It stays empty without `observerMasterPort`.
 #[derive(Debug, Default)]
 pub(super) struct ObserversClients {
-    /// A session that was not resumed here or on an observer has a connection with one of them at most.
+    /// A session that was never resumed has at most one connection, so it needs no entry to be safe.
     homes: HashMap<SessionId, Home>,
-    /// How many were left after the last sweep.
+    /// The number of homes after the last removal of ended sessions.
     swept: usize,
-    /// When each observer last reported its touches, until it has been silent for a tick; milliseconds.
+    /// The time of each observer's last touch report. An observer is removed after a tick of silence.
     reported_ms: BTreeMap<LinkId, u64>,
-    /// Whether an observer has reported at all. One that has gone may still hold connections.
+    /// Whether any observer has used this master. A disconnected observer may still have clients.
     pub(super) has_served: bool,
 }
 
 impl ObserversClients {
-    /// A session is about to be revalidated for `owner`.
+    /// Makes `owner` the home of a session that is about to be revalidated.
     pub(super) fn own(
         &mut self,
         context: &TurnContext,
@@ -70,7 +72,7 @@ impl ObserversClients {
 
     fn insert(&mut self, context: &TurnContext, state: &StateMachine, session: SessionId, home: Home) {
         let now_ms = context.now_ms;
-        if self.homes.len() >= SWEEP_FROM.max(2 * self.swept) {
+        if self.homes.len() >= SWEEP_HOMES_MIN.max(2 * self.swept) {
             let sessions = state.tree().sessions();
             self.homes.retain(|session, home| {
                 sessions.contains(*session) || now_ms < home.since_ms + UNKNOWN_KEPT_MS
@@ -80,7 +82,7 @@ impl ObserversClients {
         self.homes.insert(session, home);
     }
 
-    /// Whether the session was resumed elsewhere than at `owner` last.
+    /// Whether the session was last resumed on another server than `owner`.
     pub(super) fn has_left(&self, session: SessionId, owner: Owner) -> bool {
         self.homes.get(&session).is_some_and(|home| home.is_resumed && home.owner != owner)
     }
@@ -93,11 +95,12 @@ impl ObserversClients {
         server: ServerId,
     ) -> Option<Event> {
         let is_wanted = self.has_served && replication.node().upstream().records_moves();
-        is_wanted.then(|| Event::Forward { request: moved(session, moves::request_number(server)) })
+        is_wanted.then(|| Event::Forward { request: moved_request(session, moves::request_number(server)) })
     }
 
-    /// Relays an observer's request. False if the observer must be disconnected: it waits for a transaction, and the leader knows no way
-    /// to refuse this one.
+    /// Relays an observer's request, or asks the leader to refuse it if the session has left that observer.
+    /// An Apache leader cannot be asked to. This then returns false, and the observer must be disconnected,
+    /// because it would wait for a transaction for ever.
     #[must_use]
     pub(super) fn relay_request(
         &self,
@@ -113,13 +116,13 @@ impl ObserversClients {
             if !replication.node().upstream().records_moves() {
                 return false;
             }
-            request = moved(request.session, request.cxid);
+            request = moved_request(request.session, request.cxid);
         }
         replication.queue(Event::Relay { link, packet: Packet::Request(request) });
         true
     }
 
-    /// An observer's touches go to the leader with this server's own. A session that has left it lives on by its present timeout.
+    /// Adds an observer's touches to this server's own. A resumed session keeps the timeout of its home.
     pub(super) fn relay_touches(
         &mut self,
         context: &TurnContext,
@@ -143,8 +146,9 @@ impl ObserversClients {
         }
     }
 
-    /// Touches the sessions of an observer once more when it has fallen silent. Their clients may believe for two thirds of their timeouts
-    /// that they are connected. A leader allows for that with its own learners (`grace_ms`), and does not see this one.
+    /// Touches the sessions of an observer once more when it has become silent. Their clients may believe for
+    /// 2/3 of their timeouts that they are connected. A leader allows for that with its own learners
+    /// (`grace_ms`), but does not see this observer.
     pub(super) fn spare_silent_observers(&mut self, context: &TurnContext, forwarded: &mut Forwarded) {
         let silent_since_ms = context.now_ms.saturating_sub(context.options.tick_ms.into());
         let Self { homes, reported_ms, .. } = self;
@@ -156,7 +160,7 @@ impl ObserversClients {
     }
 }
 
-/// Has the leader order SESSION_MOVED with this session and request number.
-fn moved(session: SessionId, cxid: i32) -> Box<ForwardedRequest> {
+/// A request that the leader turns into a SESSION_MOVED error with this session and cxid.
+fn moved_request(session: SessionId, cxid: i32) -> Box<ForwardedRequest> {
     Box::new(own_request(session, cxid, ForwardedRequest::MOVED, Bytes::new()))
 }

@@ -42,6 +42,7 @@ impl LeaderRole {
         ))
     }
 
+    /// The general path: checks a write, and proposes or refuses it.
     pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &Write) {
         let Write { reply_to, session, op, ref body, ref identities, .. } = *write;
         match self.with(owners).check_write(session, Some(Owner::Here), op, body.len()) {
@@ -71,6 +72,7 @@ impl LeaderRole {
         }
     }
 
+    /// Proposes a new session, unless the log's disk is full.
     pub(super) fn open_session<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -89,7 +91,7 @@ impl LeaderRole {
         self.keep(&owners.context, owners.store.state.last_ordered(), request);
     }
 
-    /// Proposes the deletion of an empty container, or of a TTL node whose time is over.
+    /// Proposes the deletion of an empty container or an expired TTL node.
     pub(in crate::pipeline) fn reap(&self, context: &TurnContext, store: &mut ReplicatedStore, path: &str) {
         log::debug!("deleting {path:?}, a container without children or a node whose time is over");
         store.propose(context, &Proposal::internal(SessionId(0), &Request::DeleteContainer(path.as_bytes())));

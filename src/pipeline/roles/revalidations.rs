@@ -5,7 +5,8 @@
 //!
 //! 1. A client sends writes to this server, which is paused. It moves on, completes a newer write, and returns.
 //! 2. This server forwards the old writes, and then the revalidation.
-//! 3. The revalidation overtakes them, and makes this server the owner. The old writes land on the newer one.
+//! 3. The revalidation overtakes them, and makes this server the owner. The old writes overwrite the newer
+//!    one.
 //!
 //! A sync takes the same queue as the writes. So a revalidation is held until a sync that follows the session's
 //! last write is complete. That write's transaction would prove nothing: the client may have reused its xid on
@@ -20,12 +21,13 @@ use zkfast_zab::Event;
 /// of one server's sessions are consecutive.
 const ENTRIES: usize = 8192;
 
-/// The revalidations that wait for a sync. A learner's syncs are numbered from 1. It stays empty under a zkfast server.
+/// The revalidations that wait for a sync. A learner's syncs are numbered from 1. Nothing is held if the
+/// leader or observer master is zkfast.
 #[derive(Debug, Default)]
 pub(super) struct HeldRevalidations {
-    /// By session: the first sync after its last write, or 0.
+    /// Indexed by [`entry_of`]: the first sync after the session's last write, or 0.
     awaited_syncs: Vec<u64>,
-    /// The largest of them.
+    /// The largest value in `awaited_syncs`.
     last_awaited: u64,
     /// By the sync that releases them, oldest first.
     held: BTreeMap<u64, Vec<Event>>,
@@ -36,14 +38,14 @@ fn entry_of(session: SessionId) -> usize {
 }
 
 impl HeldRevalidations {
-    /// A write of the session goes to the leader after `syncs_sent` syncs.
+    /// Records that a write of the session goes to the leader after `syncs_sent` syncs.
     pub(super) fn note_write(&mut self, session: SessionId, syncs_sent: u64) {
         self.awaited_syncs.resize(ENTRIES, 0);
         self.last_awaited = syncs_sent + 1;
         self.awaited_syncs[entry_of(session)] = self.last_awaited;
     }
 
-    /// Whether a write has followed the last of so many syncs.
+    /// Whether a write was sent after the last sync.
     pub(super) const fn has_write_after(&self, syncs_sent: u64) -> bool {
         self.last_awaited > syncs_sent
     }

@@ -1,11 +1,14 @@
 //! Dispatches the client cores' submissions according to this server's role.
+//!
+//! A **submission** is a message in a lane from a client core, usually a client's request. An answer is sent
+//! **in turn** if it follows the answers to all earlier requests on this server.
 
 use super::{ServingRole, learner::refusal_of, learners::Owner, moves};
 use crate::{
     metrics::{four_letter::Needs, snapshot::SessionsDump},
     pipeline::{
         context::TurnContext,
-        disk::log_writer::END_BYTES,
+        disk::log_writer::CLOSE_RECORD_BYTES,
         options::LogDisk,
         owners::Owners,
         pause::WriteRefusal,
@@ -48,7 +51,8 @@ fn is_abandoned(sessions: &SessionTable, submission: &Submission) -> bool {
     }
 }
 
-/// Whether the touch came over an earlier connection of its session. It must not set the deadline back.
+/// Whether the touch came over an earlier connection of its session. Such a touch must not change the
+/// deadline.
 fn is_stale(sessions: &SessionTable, touch: &Touched) -> bool {
     sessions.connection(touch.session).is_some_and(|current| current != touch.connection)
 }
@@ -62,19 +66,20 @@ fn take_write(slot: &mut Option<Submission>) -> PendingRequest {
 impl ServingRole {
     /// Dispatches a submission by role:
     ///
-    /// | | leader | learner | read-only | idle |
-    /// |---|---|---|---|---|
-    /// | a write | is ordered | goes to the leader | is refused (S16) | is dropped |
-    /// | a new session | is ordered | goes to the leader | is refused | is dropped |
-    /// | a client that is back | has its session, if that is alive | goes to the leader | is closed | is dropped |
-    /// | `sync` | in its turn | goes to the leader | (its core refuses) | is dropped |
-    /// | getEphemerals | in its turn | in its turn | now | is dropped |
-    /// | a touch | moves the deadline | goes to the leader | no session expires | is dropped |
-    /// | a closed connection | the same; it is forgotten | the same | the same | is dropped |
+    /// | submission | leader | learner | read-only server |
+    /// |---|---|---|---|
+    /// | write | orders it | forwards it | refuses it (S16) |
+    /// | new session | orders it | forwards it | refuses it |
+    /// | resumed session | accepts it if it is alive | forwards it | closes the connection |
+    /// | `sync` | answers in turn | forwards it | never gets one: the client core refuses it |
+    /// | getEphemerals | answers in turn | answers in turn | answers at once |
+    /// | touch | renews the deadline | reports it to the leader | ignores it: no session expires |
     ///
-    /// Requests from an earlier role are dropped, because their connections are closed. During a suspension only
-    /// touches are taken. Messages between cores do not depend on the role. For local sessions see
-    /// [`submit_local`](Self::submit_local).
+    /// A lost connection counts as its session's last touch, and is removed from the session table.
+    ///
+    /// An idle server drops all of these, and a suspended one takes only touches. Requests that were
+    /// submitted in an earlier role are dropped too, because their connections are closed. Messages between
+    /// cores are handled in every role. [`submit_local`](Self::submit_local) handles local sessions.
     pub(in crate::pipeline) fn submit<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -85,12 +90,14 @@ impl ServingRole {
             return;
         }
         if matches!(submission, Submission::Gone { .. } | Submission::Closed { .. }) {
-            // The connection's earlier touches come by another lane. After its last one they would set its deadline back.
+            // Touches have a lane of their own. Take them first, or an older one could follow the last one.
             self.take_touches(owners);
         }
+        // Until a core has confirmed the end of the previous role, its requests belong to that role.
         let is_served =
-            !owners.clients.fanout.awaits_quiet(core) && !matches!(self, Self::Suspended(_) | Self::Idle);
-        // S2: the session must be the client's own, whichever server answers for it.
+            !owners.clients.fanout.awaits_stop_ack(core) && !matches!(self, Self::Suspended(_) | Self::Idle);
+        // Check the password first, whichever server decides about the session (S2). While an operator closes
+        // a session, only the password of that reservation is valid.
         if let Submission::ResumeSession { connection, session, password, .. }
         | Submission::CheckStranded { connection, session, password } = submission
             && is_served
@@ -115,9 +122,9 @@ impl ServingRole {
             Submission::Closed { connection } => owners.clients.sessions.note_closed(connection),
             Submission::Gather(gather) => self.gather(owners, gather),
             Submission::Gathered(gather) => owners.clients.return_gathered(owners.store.state.tree(), gather),
-            Submission::Lend(handle_request) => self.lend(owners, handle_request),
-            Submission::Quiet => owners.clients.fanout.note_quiet(core),
-            Submission::StartedOver => self.reinstate(owners, core),
+            Submission::Lend(handle_request) => self.grant_read_handle(owners, handle_request),
+            Submission::Quiet => owners.clients.fanout.note_stop_ack(core),
+            Submission::StartedOver => self.reinstate_evicted_core(owners, core),
             Submission::Touch(touched) => {
                 self.submit_touches(&owners.store.state, &mut owners.clients, core, touched)
             }
@@ -181,7 +188,7 @@ impl ServingRole {
                 && (write.op == OpCode::CloseSession || creates_ephemerals(write.op, &write.body))
         });
         if changes_local_session
-            || clients.fanout.awaits_quiet(core)
+            || clients.fanout.awaits_stop_ack(core)
             || clients.sessions.has_left(write.reply_to.connection)
         {
             return false;
@@ -205,7 +212,7 @@ impl ServingRole {
         }
     }
 
-    /// Takes up the oldest request that waited for this epoch; whether there was one.
+    /// Submits the oldest request that was held during a leader change. Returns whether there was one.
     pub(in crate::pipeline) fn submit_held<F: LogDisk>(&mut self, owners: &mut Owners<F>) -> bool {
         let Some(pending) = owners.clients.held.pop_front() else { return false };
         match pending {
@@ -225,7 +232,7 @@ impl ServingRole {
                 let submission = Submission::ResumeSession { connection, session, password, timeout_ms };
                 self.submit(owners, connection.core.into(), submission);
             }
-            // No client waits for it on an abandoned connection.
+            // The client has left that connection, so it needs no answer.
             PendingRequest::Later(answer)
                 if owners.clients.sessions.has_left(answer.reply_to().connection) => {}
             PendingRequest::Later(answer) => self.answer_in_turn(owners, answer),
@@ -243,7 +250,7 @@ impl ServingRole {
         core: usize,
         mut touched: Vec<Touched>,
     ) {
-        if clients.fanout.awaits_quiet(core) || matches!(self, Self::Idle) {
+        if clients.fanout.awaits_stop_ack(core) || matches!(self, Self::Idle) {
             return;
         }
         if let Some(local) = &mut clients.local {
@@ -261,7 +268,7 @@ impl ServingRole {
         }
     }
 
-    /// Takes the session touches from their lanes, whatever else waits.
+    /// Takes the session touches from their lanes. Unlike requests, they are also taken during a pause.
     pub(in crate::pipeline) fn take_touches<F: LogDisk>(&mut self, owners: &mut Owners<F>) {
         (0..owners.clients.fanout.core_count()).for_each(|core| self.take_touches_of(owners, core));
     }
@@ -276,21 +283,22 @@ impl ServingRole {
         }
     }
 
-    /// Takes the touches, and returns whether no core has more. While the pipeline is paused the lanes fill up and the
-    /// cores keep the newest touches. They get one tick to send them.
+    /// Takes the touches, and returns whether no core has more. While the pipeline is paused, the lanes fill
+    /// up and the cores keep the newest touches. The cores get one tick to send those.
     pub(in crate::pipeline) fn take_all_touches<F: LogDisk>(&mut self, owners: &mut Owners<F>) -> bool {
         let (now_ms, tick_ms) = (owners.context.now_ms, owners.context.options.tick_ms);
-        let mut is_all = true;
+        let mut has_all = true;
         for core in 0..owners.clients.fanout.core_count() {
-            let is_whole = owners.clients.fanout.has_all_touches(core);
+            let is_lane_complete = owners.clients.fanout.has_all_touches(core);
             self.take_touches_of(owners, core);
-            is_all &= is_whole || !owners.clients.fanout.request_touches(core, now_ms, tick_ms.into());
+            has_all &= is_lane_complete || !owners.clients.fanout.request_touches(core, now_ms, tick_ms.into());
         }
-        is_all || Mutation::TouchesUnawaited.is_on()
+        has_all || Mutation::TouchesUnawaited.is_on()
     }
 
     // Messages between the cores
 
+    /// Adds the pipeline's data to a four-letter command, and passes the command to all client cores.
     fn gather<F: LogDisk>(&self, owners: &mut Owners<F>, gather: Arc<Gather>) {
         let tree = owners.store.state.tree();
         match gather.word().needs() {
@@ -309,12 +317,13 @@ impl ServingRole {
         owners.clients.fanout.gather(gather);
     }
 
-    /// Sessions by their deadlines, and their ephemerals: for the command `dump` (row O83). Copies names only; a hundred
-    /// thousand sessions hold the pipeline up for some milliseconds. Paths beyond the memory budget are omitted.
+    /// The sessions by deadline, and their ephemerals, for the command `dump` (row O83). It copies only ids
+    /// and paths, so 100,000 sessions block the pipeline for a few milliseconds. Paths beyond the memory
+    /// budget are omitted.
     fn sessions_dump<F: LogDisk>(&self, owners: &Owners<F>, gather: &Gather) -> SessionsDump {
         let Owners { context, store, clients: ServedClients { sessions, .. }, .. } = owners;
         let tree = store.state.tree();
-        // Where the server's clock begins, in milliseconds since 1970.
+        // The zero of the server's clock, in milliseconds since 1970.
         let begin_ms = context.wall_ms - context.now_ms.cast_signed();
         let fits = |path: &&str| gather.take_bytes(path.len() + 2 * size_of::<String>());
         let paths = |session| tree.ephemerals_of(session).take_while(fits).map(str::to_owned).collect();
@@ -337,20 +346,23 @@ impl ServingRole {
         }
     }
 
-    /// Hands out a read handle. The state of a member without a role may be taken back, and is shown only in read-only mode.
-    fn lend<F: LogDisk>(&mut self, owners: &mut Owners<F>, handle_request: Arc<ReadHandleRequest>) {
-        // A server without other voters has applied all that was acknowledged, even while its disk is full.
+    /// Gives another thread, such as the AdminServer, read access to the tree or the log.
+    ///
+    /// A member without a leader refuses, because its tree may contain uncommitted transactions. In read-only
+    /// mode it grants the handles that need no committed state.
+    fn grant_read_handle<F: LogDisk>(&mut self, owners: &mut Owners<F>, handle_request: Arc<ReadHandleRequest>) {
+        // A server without other voters has applied every acknowledged write, even while its disk is full.
         let has_other_voters =
             owners.context.is_member && !owners.store.replication.node().ensemble().is_only_voter();
         if handle_request.wanted() == ReadHandleKind::Synced && self.is_established() && has_other_voters {
             return self.answer_in_turn(owners, LaterAnswer::BackupSynced(handle_request));
         }
         let Owners { log, store: ReplicatedStore { state, replication, .. }, .. } = owners;
-        let may_be_uncommitted = matches!(
+        let allows_uncommitted = matches!(
             handle_request.wanted(),
             ReadHandleKind::Reader | ReadHandleKind::Snapshot | ReadHandleKind::Synced
         );
-        let may_lend = self.is_established() || may_be_uncommitted && matches!(self, Self::ReadOnly);
+        let may_lend = self.is_established() || allows_uncommitted && matches!(self, Self::ReadOnly);
         handle_request.lend(may_lend.then(|| match handle_request.wanted() {
             ReadHandleKind::Reader => ReadHandle::Reader(state.reader()),
             ReadHandleKind::Snapshot | ReadHandleKind::CommittedSnapshot => {
@@ -364,12 +376,13 @@ impl ServingRole {
         }));
     }
 
-    /// An evicted client core runs again, and has closed its connections.
-    fn reinstate<F: LogDisk>(&mut self, owners: &mut Owners<F>, core: usize) {
+    /// Gives a new reader to a client core that was evicted for stalling. The core has reported that it runs
+    /// again, and that it has closed its connections.
+    fn reinstate_evicted_core<F: LogDisk>(&mut self, owners: &mut Owners<F>, core: usize) {
         let Owners { context, store, clients, .. } = owners;
         // The new reader includes this turn's transactions, so they must not be delivered to the core again.
         clients.fanout.push_batch(store.state.tree());
-        if !clients.fanout.reinstate(core, store.state.applied_bytes()) {
+        if !clients.fanout.reinstate(core, store.state.applied_bytes) {
             return;
         }
         clients.sessions.forget_core(core);
@@ -386,7 +399,7 @@ impl ServingRole {
 
     // Session resumption (C9, C10, S10)
 
-    /// A client names its session, with the right password.
+    /// Resumes a session on a new connection. The password is already verified.
     fn resume_session<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -443,13 +456,13 @@ impl ServingRole {
         // Another connection may have resumed the session concurrently.
         owners.clients.leave_earlier(session, connection);
         owners.clients.sessions.connect_resumed(session, connection, timeout_ms);
-        // The leader counts from its answer, the client from ours, and cannot send anything in between.
+        // The leader restarted the timeout with its answer, but the client can send nothing before ours.
         learner.forwarded.touch(session, timeout_ms);
         self.confirm_resumed(owners, connection, session, timeout_ms);
     }
 
-    /// Lets the client have its handshake, and confirms the resumption once the session's earlier requests
-    /// are applied here. Clients rely on that: a lock recipe looks for the node that it may have created.
+    /// Completes the client's handshake, and confirms the resumption once the session's earlier requests are
+    /// applied here. Clients rely on that: a lock recipe looks for the node that it may have created.
     fn confirm_resumed<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -471,8 +484,9 @@ impl ServingRole {
         self.answer_after_own(owners, session, answer);
     }
 
-    /// Answers a client whose history is gone. A sole voter may have lost the other server lines by mistake,
-    /// so it does not decide about a session that another server has created (S1).
+    /// Answers a *stranded* client: one that has seen a later zxid than this server has, for its whole
+    /// timeout. A sole voter may have lost the other server lines by mistake, so it does not decide about a
+    /// session that another server has created (S1).
     fn refuse_stranded<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -480,6 +494,7 @@ impl ServingRole {
         session: SessionId,
     ) {
         let Owners { context, store, clients, .. } = owners;
+        // The top byte of a session id is the low byte of its creator's server id.
         let is_own = session.0.to_be_bytes()[0] == context.options.server_id.0.to_le_bytes()[0];
         if context.is_member && store.replication.node().ensemble().is_only_voter() && !is_own {
             return clients.fanout.close(connection, CloseReason::Undecided);
@@ -509,6 +524,7 @@ impl ServingRole {
             if log.lacks_space(0, context.now_ms) {
                 return clients.fanout.close(connection, CloseReason::Undecided);
             }
+            // An empty transaction, whose commit proves that no newer leader has created the session.
             store.propose(context, &Proposal::refusal(SessionId(0), Xid(0), ErrorCode::UNIMPLEMENTED));
             return self.answer_in_turn(owners, answer);
         }
@@ -522,7 +538,7 @@ impl ServingRole {
         }
     }
 
-    /// Answers after all earlier requests of this session, at least.
+    /// Like `answer_in_turn`, but on a leader with a full disk the answer waits only for this session.
     fn answer_after_own<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -539,13 +555,13 @@ impl ServingRole {
 
     // Local sessions (S15)
 
-    /// Handles a submission of a local session. Returns it if the usual path must handle it.
+    /// Handles a submission of a local session. Returns any other submission, for the caller to handle.
     fn submit_local<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
         submission: Submission,
     ) -> Option<Submission> {
-        let ServedClients { local: Some(local), sessions, .. } = &mut owners.clients else {
+        let ServedClients { local: Some(local), sessions, fanout, .. } = &mut owners.clients else {
             return Some(submission);
         };
         let context = &owners.context;
@@ -554,11 +570,8 @@ impl ServingRole {
                 let session = sessions.new_id(owners.store.state.tree());
                 local.track(session, timeout_ms, context.clock.now_ms());
                 sessions.connect_only(session, connection);
-                owners
-                    .clients
-                    .fanout
-                    .send(connection, Delivery::LocalOpened { connection, session, timeout_ms });
-                owners.clients.publish_local_count(&owners.context);
+                fanout.send(connection, Delivery::LocalOpened { connection, session, timeout_ms });
+                owners.clients.publish_local_count(context);
             }
             Submission::ResumeSession { connection, session, timeout_ms, .. } if local.contains(session) => {
                 local.track(session, timeout_ms, context.clock.now_ms());
@@ -571,16 +584,16 @@ impl ServingRole {
             {
                 local.remove(session);
                 sessions.forget(session);
-                owners.clients.publish_local_count(&owners.context);
+                owners.clients.publish_local_count(context);
                 self.answer_in_turn(owners, LaterAnswer::LocalClosed { reply_to, session });
             }
-            // Without a role all writes are refused alike.
+            // A read-only server refuses this write like any other.
             Submission::Write(write)
                 if local.contains(write.session)
                     && self.is_established()
                     && creates_ephemerals(write.op, &write.body) =>
             {
-                if local.upgrades() {
+                if local.upgrades {
                     return self.upgrade_for(owners, write).map(Submission::Write);
                 }
                 let (reply_to, code) = (write.reply_to, WriteRefusal::LocalSession.code());
@@ -588,7 +601,7 @@ impl ServingRole {
             }
 
             Submission::Gone { session, heard: Some(touch), .. } if local.contains(session) => {
-                assert!(is_stale(sessions, &touch) || local.touch(&touch), "it has just been found");
+                assert!(is_stale(sessions, &touch) || local.touch(&touch), "the session is local");
                 sessions.disconnect(session, touch.connection);
             }
             submission => return Some(submission),
@@ -596,12 +609,13 @@ impl ServingRole {
         None
     }
 
-    /// Makes the session of this write one of the whole ensemble. Hands the write back, unless it has to wait.
+    /// Upgrades the write's local session to a global one. Returns the write, unless it is held for the next
+    /// epoch.
     fn upgrade_for<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: Write) -> Option<Write> {
         let Owners { context, log, clients, .. } = owners;
         // A leader with a full disk refuses the write itself. A learner forwards it whatever the state of its own
         // disk.
-        if self.is_leader() && log.lacks_space(write.body.len() + END_BYTES, context.now_ms) {
+        if self.is_leader() && log.lacks_space(write.body.len() + CLOSE_RECORD_BYTES, context.now_ms) {
             return Some(write);
         }
         let session = write.session;
@@ -618,7 +632,7 @@ impl ServingRole {
         Some(write)
     }
 
-    /// The createSession of an upgraded session, for which no client waits.
+    /// Orders or forwards the createSession of an upgraded session. No client waits for its reply.
     fn make_global<F: LogDisk>(&mut self, owners: &mut Owners<F>, session: SessionId, timeout_ms: i32) {
         let request = PendingRequest::Upgrade { session, timeout_ms };
         match self {
@@ -631,7 +645,7 @@ impl ServingRole {
         }
     }
 
-    /// Closes the connections of local sessions whose deadline has passed. Once a tick.
+    /// Closes the connections of local sessions whose deadline has passed. Called once a tick.
     pub(in crate::pipeline) fn expire_local(&self, context: &TurnContext, clients: &mut ServedClients) {
         // During a suspension their clients may wait to resume them.
         let (Some(local), false) = (&mut clients.local, matches!(self, Self::Suspended(_))) else { return };

@@ -2,9 +2,10 @@
 //! their requests are answered in order afterwards. Apache's servers close all connections.
 //!
 //! 1. A learner loses its leader, or a leader steps down or is deposed. It suspends its service and looks for a leader.
-//! 2. Once a later epoch is established, a request that was forwarded or proposed before is in that epoch's history, or never will be.
-//! 3. So what is found in the history is answered, and the rest is sent again, once. Not so for a client that has
-//!    [moved](super::moves) to another server: its connection here is closed.
+//! 2. A later epoch is established. Each request that was in flight is now in that epoch's history, or never
+//!    will be.
+//! 3. The requests in that history are answered, and the others are sent again, once. If a client has
+//!    [moved](super::moves) to another server, its connection here is closed instead.
 //!
 //! Client cores go on answering reads and pings meanwhile, for as long as the [lease](crate::runtime::lease) allows.
 //!
@@ -36,7 +37,7 @@ use zkfast_tree::Applied;
 use zkfast_wire::OpCode;
 use zkfast_zab::{Event, OUTAGE_MS, SUSPENSION_MS_MAX};
 
-/// A longer time between two checks is a pause of this server, and no sign that a leader is out of reach.
+/// A longer time between two checks is a pause of this server, and does not count towards the timeout.
 const CHECK_GAP_MS_MAX: u64 = 200;
 
 /// The requests and undelivered results that are kept during a leader change.
@@ -46,7 +47,7 @@ pub(in crate::pipeline) struct Suspension {
     /// The last check of the timeout, and the time that counts towards it.
     checked_ms: u64,
     waited_ms: u64,
-    /// [`StateMachine::applied_bytes`] when it began.
+    /// [`StateMachine::applied_bytes`] at the start of the suspension.
     since_bytes: u64,
     /// The requests forwarded to the last leader. If this server was that leader, those that it has ordered.
     pub(super) learner: LearnerRole,
@@ -58,7 +59,7 @@ pub(in crate::pipeline) struct Suspension {
 enum Undelivered {
     /// A transaction that was applied.
     Step(Step),
-    /// An answer that stands between two of them.
+    /// An answer that belongs between two transactions.
     Answer(ConnectionId, Delivery),
 }
 
@@ -81,13 +82,14 @@ impl Suspension {
     /// Whether the undelivered transactions, and the old versions that clients still see, take too much memory.
     pub(super) fn is_over_budget(&self, context: &TurnContext, state: &StateMachine) -> bool {
         let [least, most] = [context.budget, MemoryBudget::UNLIMITED].map(MemoryBudget::old_version_bytes);
-        state.applied_bytes() - self.since_bytes > context.spare_bytes().clamp(least, most) as u64
+        state.applied_bytes - self.since_bytes > context.spare_bytes().clamp(least, most) as u64
     }
 
-    /// Keeps an applied transaction for later. False if it is in doubt whose it is: then the suspension must end.
+    /// Keeps an applied transaction for later delivery. Returns false if it is unclear which request it
+    /// answers: the suspension must then end.
     #[must_use]
     pub(super) fn keep<F: LogDisk>(&mut self, owners: &mut Owners<F>, applied: Applied) -> bool {
-        // A sync ahead of a request that was ordered was answered ahead of it: the reads after it must not see more.
+        // Answer the syncs before this request first, so that the reads after them do not see its write.
         while let Some(answer) = self.learner.forwarded.synced_before(&applied.header) {
             self.keep_answer(owners, answer);
         }
@@ -97,7 +99,8 @@ impl Suspension {
             return false;
         }
         let Owners { context, clients, .. } = owners;
-        // A leader that records no moves may have led meanwhile. Then only a write through another server shows one.
+        // An Apache leader may have led meanwhile. It records no moves, so a write through another server is
+        // the only sign of one.
         let is_write = applied.header.kind != OpCode::CreateSession && !is_session_moved(&applied.answer);
         if reply_to.is_none() && is_write && is_claimed {
             clients.sessions.note_elsewhere(applied.header.session, context.now_ms);
@@ -135,7 +138,7 @@ impl Suspension {
         }
         clients.fanout.push_batch(store.state.tree());
         learner.observers = ObserversClients::default();
-        // The writes that they waited for went over the last link.
+        // The held revalidations waited for writes on the previous leader's link.
         learner.revalidations = HeldRevalidations::default();
         let forwarded = &mut learner.forwarded;
         carry_sessions_over(owners, forwarded, leads);
@@ -166,10 +169,10 @@ impl Suspension {
     }
 }
 
-/// Decides which connections go on in the new epoch, and makes their timeouts known to its leader.
+/// Decides which connections stay open in the new epoch, and passes their timeouts to its leader.
 fn carry_sessions_over<F: LogDisk>(owners: &mut Owners<F>, forwarded: &mut Forwarded, leads: bool) {
     let Owners { context, store, clients: ServedClients { fanout, sessions, .. }, .. } = owners;
-    // The record of such a move may have been lost with the last leader, so the client must try again.
+    // An unconfirmed resumption's record may be lost with the last leader, so the client must try again.
     let resumptions = forwarded.take_resumptions(|session| store.state.tree().sessions().contains(session));
     for (session, connection) in resumptions {
         if sessions.connection(session) == Some(connection) {
@@ -182,7 +185,7 @@ fn carry_sessions_over<F: LogDisk>(owners: &mut Owners<F>, forwarded: &mut Forwa
             fanout.close(connection, CloseReason::SessionMoved);
         }
     }
-    // Their clients may have written through another server since: an older write would land on newer ones.
+    // Clients of closed connections may have written elsewhere since, which a resent write would overwrite.
     forwarded.forget_gone(|session| sessions.connection(session));
     // The leader begins with each session's logged timeout, which may be longer than its connection's.
     let now_ms = context.clock.now_ms();

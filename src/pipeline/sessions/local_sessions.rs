@@ -8,31 +8,25 @@ use std::collections::HashMap;
 use zkfast_tree::session::ExpiryQueue;
 use zkfast_wire::{Decoder, OpCode, Request, SessionId, keeper::KeeperRequest, not_a_write, system_write};
 
-/// Expired sessions taken at a time.
+/// The most sessions that expire in one tick.
 const EXPIRED_AT_ONCE: usize = 1024;
 
-/// The sessions, and when they expire.
 #[derive(Debug)]
 pub(in crate::pipeline) struct LocalSessions {
     /// `localSessionsUpgradingEnabled`.
-    upgrades: bool,
+    pub(in crate::pipeline) upgrades: bool,
     tick_ms: u32,
     /// The timeout of each session, in milliseconds.
     sessions: HashMap<SessionId, i32>,
     expiry: ExpiryQueue,
-    /// When the expired were looked for last, milliseconds of the server's clock.
-    looked_ms: u64,
+    /// The time of the last check for expired sessions, in milliseconds of the server's clock.
+    checked_ms: u64,
 }
 
 impl LocalSessions {
     pub(in crate::pipeline) fn new(upgrades: bool, tick_ms: u32) -> Self {
         let expiry = ExpiryQueue::new(i64::from(tick_ms));
-        Self { upgrades, tick_ms, sessions: HashMap::new(), expiry, looked_ms: 0 }
-    }
-
-    /// Whether a session may become one of the whole ensemble.
-    pub(in crate::pipeline) const fn upgrades(&self) -> bool {
-        self.upgrades
+        Self { upgrades, tick_ms, sessions: HashMap::new(), expiry, checked_ms: 0 }
     }
 
     pub(in crate::pipeline) fn len(&self) -> usize {
@@ -43,13 +37,13 @@ impl LocalSessions {
         self.sessions.contains_key(&session)
     }
 
-    /// Adds the session, or renews it with a timeout of its own.
+    /// Adds the session, or renews it with a new timeout.
     pub(in crate::pipeline) fn track(&mut self, session: SessionId, timeout_ms: i32, now_ms: u64) {
         self.sessions.insert(session, timeout_ms);
         self.expiry.touch(session, timeout_ms, now_ms.cast_signed());
     }
 
-    /// Moves the deadline; false if the session is none of these.
+    /// Renews the session's deadline. Returns false if the session is not local.
     pub(in crate::pipeline) fn touch(&mut self, touched: &Touched) -> bool {
         let is_here = self.contains(touched.session);
         if is_here {
@@ -58,7 +52,7 @@ impl LocalSessions {
         is_here
     }
 
-    /// Forgets the session; its timeout, if it was one of these.
+    /// Removes the session. Returns its timeout, if it was local.
     pub(in crate::pipeline) fn remove(&mut self, session: SessionId) -> Option<i32> {
         self.expiry.remove(session);
         self.sessions.remove(&session)
@@ -67,7 +61,7 @@ impl LocalSessions {
     /// Removes and returns the expired sessions. Returns none after a pause of the process, because pings may be
     /// unread in the sockets.
     pub(in crate::pipeline) fn expired(&mut self, now_ms: u64) -> Vec<SessionId> {
-        let since_ms = now_ms - std::mem::replace(&mut self.looked_ms, now_ms);
+        let since_ms = now_ms - std::mem::replace(&mut self.checked_ms, now_ms);
         if since_ms > 2 * u64::from(self.tick_ms) {
             return Vec::new();
         }
@@ -78,13 +72,13 @@ impl LocalSessions {
         expired
     }
 
-    /// The role of this server has ended, and with it its local sessions.
+    /// Removes all local sessions, because this server's role has ended.
     pub(in crate::pipeline) fn clear(&mut self) {
         *self = Self::new(self.upgrades, self.tick_ms);
     }
 }
 
-/// Whether the request creates an ephemeral (`checkUpgradeSession`). Containers and TTL nodes are none.
+/// Whether the request creates an ephemeral (`checkUpgradeSession`). Containers and TTL nodes do not count.
 pub(in crate::pipeline) fn creates_ephemerals(op: OpCode, body: &[u8]) -> bool {
     if op == OpCode::KEEPER {
         return KeeperRequest::decode(body).is_ok_and(|request| {
@@ -133,7 +127,7 @@ mod tests {
         assert_eq!(local.expired(1100).len() + local.expired(1200).len() + local.expired(1300).len(), 0);
         assert_eq!(local.expired(1400), [SessionId(2)]);
         assert!(local.contains(SessionId(1)) && !local.contains(SessionId(2)));
-        // The process stood still: the sockets are read first.
+        // After a pause of the process, the sockets are read first.
         assert_eq!(local.expired(9000), []);
         assert_eq!(local.expired(9100), [SessionId(1)]);
         assert_eq!(local.len(), 0);

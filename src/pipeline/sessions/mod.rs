@@ -1,6 +1,9 @@
 //! The connection and expiry deadline of each session.
 //!
 //! This table is not replicated. The sessions themselves are replicated state in the tree.
+//!
+//! A session has **left** a connection once it is resumed on another one. Requests that still arrive over the
+//! old connection are dropped.
 
 pub(super) mod fanout;
 pub(super) mod local_sessions;
@@ -21,18 +24,16 @@ use zkfast_tree::{
 };
 use zkfast_wire::SessionId;
 
-/// A tick that is no later than this shows no pause of the process: twice the pipeline's longest sleep, milliseconds.
+/// A tick that is later than this shows a pause of the process. It is twice the pipeline's longest sleep.
 const LATE_MS: u64 = 100;
 
 /// The number of ended sessions that are remembered. Refusing an older session costs an ensemble one transaction.
 const ENDED_KEPT: usize = 4096;
 
-/// Connections and deadlines of the sessions.
 #[derive(Debug)]
 pub(super) struct SessionTable {
     connections: HashMap<SessionId, ConnectionId>,
-    /// Sessions that came in on another server while their connection here stands, and when; milliseconds of the server's
-    /// clock.
+    /// The sessions that were resumed on another server while their connection here is open, and when.
     moved: BTreeMap<SessionId, u64>,
     /// The timeouts of connections that resumed their sessions, milliseconds. The tree's may be longer.
     resumed_timeouts: BTreeMap<SessionId, i32>,
@@ -42,7 +43,7 @@ pub(super) struct SessionTable {
     expiry: ExpiryQueue,
     /// Sessions that reached their deadline while their learner was silent, and when each got its grace period.
     spared: HashMap<SessionId, u64>,
-    /// Sessions whose end has been proposed and is not applied yet: nothing revives them.
+    /// The sessions whose close is proposed but not applied yet. No touch revives them.
     closing: HashSet<SessionId>,
     /// The last sessions whose end was applied here, oldest first.
     ended: VecDeque<SessionId>,
@@ -50,18 +51,18 @@ pub(super) struct SessionTable {
     reservations: Vec<Weak<SessionReservation>>,
     next_id: SessionId,
     tick_ms: i64,
-    /// When sessions were last looked at, milliseconds of the server's clock.
+    /// The time of the last check for expired sessions, in milliseconds of the server's clock.
     expired_at_ms: u64,
     /// The last check postponed expiry, because the process had been paused.
     was_postponed: bool,
-    /// Sessions with a deadline up to here are being closed, a few a turn.
+    /// Set while the sessions with a deadline up to this time are closed, a few in each turn.
     expire_until_ms: Option<u64>,
 }
 
 impl SessionTable {
     /// An empty table. Row S1 defines the first session id.
-    pub(super) fn new(options: &PipelineOptions, machine_ms: i64) -> Self {
-        Self::empty(session::first_id(options.server_id, machine_ms), options.tick_ms.into())
+    pub(super) fn new(options: &PipelineOptions, start_ms: i64) -> Self {
+        Self::empty(session::first_id(options.server_id, start_ms), options.tick_ms.into())
     }
 
     fn empty(next_id: SessionId, tick_ms: i64) -> Self {
@@ -83,13 +84,13 @@ impl SessionTable {
         }
     }
 
-    /// Forgets everybody: this server has no role.
+    /// Forgets all connections and deadlines, because this server's role has ended.
     pub(super) fn clear(&mut self) {
         let old = std::mem::replace(self, Self::empty(self.next_id, self.tick_ms));
         (self.ended, self.reservations) = (old.ended, old.reservations);
     }
 
-    /// Forgets every deadline: this server does not expire sessions for the moment, and keeps their connections.
+    /// Forgets all deadlines but keeps the connections, for a suspension.
     pub(super) fn forget_deadlines(&mut self) {
         self.expiry = ExpiryQueue::new(self.tick_ms);
         self.spared.clear();
@@ -105,7 +106,7 @@ impl SessionTable {
         }
     }
 
-    /// A session id that no session has: ids are only probably unique across reboots of the machine (S1).
+    /// Allocates an unused session id. The counter alone is only probably unique across reboots (S1).
     pub(super) fn new_id(&mut self, tree: &Tree) -> SessionId {
         loop {
             let id = self.next_id;
@@ -117,7 +118,8 @@ impl SessionTable {
         }
     }
 
-    /// Attaches a resumed session, without a deadline. It has no connection here, or has [left](Self::leave) it.
+    /// Attaches a resumed session, without a deadline. Any previous connection must be
+    /// [detached](Self::leave).
     pub(super) fn connect_resumed(&mut self, session: SessionId, connection: ConnectionId, timeout_ms: i32) {
         self.connect_only(session, connection);
         self.resumed_timeouts.insert(session, timeout_ms);
@@ -142,7 +144,7 @@ impl SessionTable {
         Some(earlier)
     }
 
-    /// A client core has started over: it has none of the connections that are known.
+    /// Forgets the connections of a client core that was evicted, and has closed them all.
     pub(super) fn forget_core(&mut self, core: usize) {
         let is_there = |connection: &ConnectionId| usize::from(connection.core) == core;
         self.left.retain(|connection| !is_there(connection));
@@ -156,7 +158,7 @@ impl SessionTable {
         !self.left.is_empty() && self.left.contains(&connection)
     }
 
-    /// The connection's core has closed it: nothing more comes over it.
+    /// Forgets a left connection that its core has closed. No more requests arrive over it.
     pub(super) fn note_closed(&mut self, connection: ConnectionId) {
         self.left.remove(&connection);
     }
@@ -168,7 +170,7 @@ impl SessionTable {
 
     /// Renews a session's deadline from the time of a touch.
     pub(super) fn track(&mut self, session: SessionId, timeout_ms: i32, now_ms: u64) {
-        // Nearly always none has.
+        // Saves the hashing, because the map is nearly always empty.
         if !self.spared.is_empty() {
             self.spared.remove(&session);
         }
@@ -176,9 +178,9 @@ impl SessionTable {
     }
 
     /// Gives an overdue session a grace period, because its learner is silent.
-    pub(super) fn spare(&mut self, session: SessionId, rest_ms: i32, now_ms: u64) {
+    pub(super) fn spare(&mut self, session: SessionId, grace_ms: i32, now_ms: u64) {
         self.spared.entry(session).or_insert(now_ms);
-        self.expiry.touch(session, rest_ms, now_ms.cast_signed());
+        self.expiry.touch(session, grace_ms, now_ms.cast_signed());
     }
 
     /// The start of the session's grace period, unless it was touched since.
@@ -193,18 +195,18 @@ impl SessionTable {
         }
     }
 
-    /// Whether the session has a connection here, and has moved to another server. Nearly always none has.
+    /// Whether the session has a connection here, and has moved to another server. That is rare.
     #[inline]
     pub(super) fn has_moved(&self, session: SessionId) -> bool {
         !self.moved.is_empty() && self.moved.contains_key(&session)
     }
 
-    /// The log records a later move to this server.
+    /// Cancels a move to another server, because the log records a later move to this one.
     pub(super) fn moved_here(&mut self, session: SessionId) {
         self.moved.remove(&session);
     }
 
-    /// The connections of sessions that have moved to other servers count no more, and are returned to be closed.
+    /// Detaches the connections of sessions that have moved to other servers, and returns them to be closed.
     pub(super) fn leave_moved(&mut self) -> Vec<ConnectionId> {
         let moved = std::mem::take(&mut self.moved).into_keys();
         moved.filter_map(|session| self.leave_any(session)).collect()
@@ -215,13 +217,13 @@ impl SessionTable {
         self.resumed_timeouts.iter().map(|(session, timeout_ms)| (*session, *timeout_ms)).collect()
     }
 
-    /// Whether it came over a connection that the session had left by then.
-    pub(super) fn is_left(&self, touch: &Touched) -> bool {
+    /// Whether the touch came over this server's connection after the session had moved to another server.
+    pub(super) fn is_after_move(&self, touch: &Touched) -> bool {
         self.is_current(touch)
             && self.moved.get(&touch.session).is_some_and(|moved_ms| touch.at_ms > *moved_ms)
     }
 
-    /// Forgets where the session lives; returns the connection that it had here.
+    /// Detaches the session, and returns the connection that it had here.
     pub(super) fn forget(&mut self, session: SessionId) -> Option<ConnectionId> {
         self.moved.remove(&session);
         self.resumed_timeouts.remove(&session);
@@ -235,15 +237,15 @@ impl SessionTable {
         }
     }
 
-    /// A transaction that ends the session is on its way: it cannot expire a second time.
-    pub(super) fn closing(&mut self, session: SessionId) {
+    /// Records that the session's close is proposed, so that it cannot expire a second time.
+    pub(super) fn begin_close(&mut self, session: SessionId) {
         self.expiry.remove(session);
         self.spared.remove(&session);
         self.closing.insert(session);
     }
 
-    /// The session is gone.
-    pub(super) fn closed(&mut self, session: SessionId) {
+    /// Removes a session whose close is applied.
+    pub(super) fn finish_close(&mut self, session: SessionId) {
         self.expiry.remove(session);
         self.spared.remove(&session);
         self.closing.remove(&session);
@@ -254,7 +256,7 @@ impl SessionTable {
         self.forget(session);
     }
 
-    /// Whether it came over the connection on which the session lives, as far as is known.
+    /// Whether the touch came over the session's current connection, as far as this server knows.
     pub(super) fn is_current(&self, touch: &Touched) -> bool {
         match self.connections.get(&touch.session) {
             Some(current) => *current == touch.connection,
@@ -262,6 +264,7 @@ impl SessionTable {
         }
     }
 
+    /// Reserves a session for an operator who is closing it, so that its client cannot resume it.
     pub(super) fn reserve(&mut self, reservation: Weak<SessionReservation>) {
         self.reservations.retain(|earlier| earlier.strong_count() > 0);
         self.reservations.push(reservation);
@@ -273,19 +276,19 @@ impl SessionTable {
         live.find(|reservation| reservation.session == session).map(|reservation| reservation.password)
     }
 
-    /// Whether the session exists and will go on existing.
+    /// Whether the session exists, and its close is not proposed.
     pub(super) fn is_alive(&self, session: SessionId, tree: &Tree) -> bool {
         tree.sessions().contains(session) && !self.closing.contains(&session)
     }
 
-    /// Whether this server applied the end of this session, not too long ago.
+    /// Whether the session is among the last [`ENDED_KEPT`] whose close this server has applied.
     pub(super) fn has_ended(&self, session: SessionId) -> bool {
         self.ended.contains(&session)
     }
 
     // Expiry
 
-    /// Once a tick: sessions with a deadline up to now are to be closed in the following turns.
+    /// Marks the overdue sessions, which the following turns close. Called once a tick.
     pub(super) fn begin_expiry(&mut self, now_ms: u64) {
         let since_ms = now_ms - std::mem::replace(&mut self.expired_at_ms, now_ms);
         // The cores report touches a few times a tick, and may not have since then.
@@ -293,9 +296,9 @@ impl SessionTable {
         let is_late = since_ms > tick_ms + (tick_ms / 4).max(LATE_MS);
         let was_postponed = std::mem::replace(&mut self.was_postponed, is_late);
         if is_late && (!was_postponed || Mutation::ExpiryPutOff.is_on()) {
-            // The whole process was paused (SIGSTOP, a suspended machine). The pings of the meantime lie unread in
-            // the sockets: read them first, decide at the next tick. But once only: a server that is paused again and
-            // again would keep the locks of dead clients for ever.
+            // The whole process was paused (SIGSTOP, a suspended machine), so pings may be unread in the
+            // sockets. Read them first, and decide at the next tick. Expiry is postponed only once, or a
+            // server that is paused repeatedly would keep the locks of dead clients for ever.
             return;
         }
         self.was_postponed = false;
@@ -306,7 +309,7 @@ impl SessionTable {
         self.expire_until_ms.is_some()
     }
 
-    /// The next session whose deadline has passed. It has no deadline from here on.
+    /// Takes the next session whose deadline has passed, and removes that deadline.
     pub(super) fn pop_expired(&mut self) -> Option<SessionId> {
         let session = self.expiry.pop_expired(self.expire_until_ms?.cast_signed(), 1).pop();
         if session.is_none() {

@@ -26,7 +26,7 @@ pub(in crate::pipeline) fn request_of(write: &Write) -> BorrowedRequest<'_> {
     BorrowedRequest { session: *session, cxid: reply_to.xid.0, op: op.to_i32(), body, identities }
 }
 
-/// A request that this server makes itself, so it has no identities.
+/// A request that this server issues itself, so it has no identities.
 pub(in crate::pipeline) fn own_request(
     session: SessionId,
     cxid: i32,
@@ -39,7 +39,6 @@ pub(in crate::pipeline) fn own_request(
 /// An unanswered client request.
 #[derive(Clone, Debug)]
 pub(in crate::pipeline) enum PendingRequest {
-    /// A write.
     Write(Write),
     /// A new session, by the id that this server gave it.
     Open { session: SessionId, connection: ConnectionId, timeout_ms: i32 },
@@ -47,7 +46,7 @@ pub(in crate::pipeline) enum PendingRequest {
     Upgrade { session: SessionId, timeout_ms: i32 },
     /// A client resumes its session. The password has been verified.
     Resume { session: SessionId, connection: ConnectionId, timeout_ms: i32 },
-    /// Nothing has to be ordered for it: it is answered in its turn.
+    /// A request that needs no transaction.
     Later(LaterAnswer),
 }
 
@@ -64,8 +63,8 @@ impl PendingRequest {
         }
     }
 
-    /// Whether the transaction came of this.
-    pub(in crate::pipeline) fn became(&self, header: &TxnHeader) -> bool {
+    /// Whether the transaction has this request's session and xid, and a kind that can answer it.
+    pub(in crate::pipeline) fn matches(&self, header: &TxnHeader) -> bool {
         let (is_kind, session, cxid) = match self {
             // Any server may close a session, and the cxid may match an unrelated request here.
             Self::Write(Write { op, session, reply_to, .. }) => {
@@ -80,12 +79,12 @@ impl PendingRequest {
         is_kind && (*session, cxid) == (header.session, header.cxid)
     }
 
-    /// Bytes of its body, more or less.
+    /// The size of the request's body. That of a createSession is its 4-byte timeout.
     pub(in crate::pipeline) fn body_bytes(&self) -> usize {
         if let Self::Write(write) = self { write.body.len() } else { 4 }
     }
 
-    /// As the leader gets it.
+    /// Encodes the request for the leader.
     pub(in crate::pipeline) fn to_request(&self) -> Box<ForwardedRequest> {
         Box::new(match self {
             Self::Write(write) => request_of(write).into_owned(),
@@ -138,7 +137,7 @@ impl LaterAnswer {
 
     /// The session for which a learner must first sync with the leader (S23). `None` if the answer only waits for this
     /// server's requests.
-    pub(in crate::pipeline) fn syncs(&self) -> Option<SessionId> {
+    pub(in crate::pipeline) fn sync_session(&self) -> Option<SessionId> {
         match self {
             Self::Synced { session, .. }
             | Self::Resumed { session, .. }
@@ -153,7 +152,7 @@ impl LaterAnswer {
     pub(in crate::pipeline) fn to_sync(&self) -> Box<ForwardedRequest> {
         let mut body = BytesMut::with_capacity(8);
         jute::put_text(&mut body, "/");
-        let session = self.syncs().expect("looked at when it was asked");
+        let session = self.sync_session().expect("only an answer that needs a sync is encoded as one");
         Box::new(own_request(session, self.reply_to().xid.0, ForwardedRequest::SYNC, body.freeze()))
     }
 }

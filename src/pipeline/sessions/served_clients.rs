@@ -36,8 +36,11 @@ impl ServedClients {
     /// Closes the previous connection of a resumed session, if there is one. Further requests on that connection are
     /// dropped.
     ///
-    /// The worked failure: 1. A client writes without waiting on a connection of core 0, which breaks. 2. It comes back
-    /// on core 1, writes again and is answered. 3. Core 0's lane is drained, and an older write lands on the newer one.
+    /// Otherwise:
+    ///
+    /// 1. A client sends writes over a connection of core 0, which breaks.
+    /// 2. The client reconnects to core 1, writes again and gets the reply.
+    /// 3. Core 0's lane is drained, and an older write overwrites the newer one.
     pub(in crate::pipeline) fn leave_earlier(&mut self, session: SessionId, for_connection: ConnectionId) {
         if let Some(earlier) = self.sessions.leave(session, for_connection) {
             self.fanout.close(earlier, CloseReason::SessionMoved);
@@ -51,7 +54,7 @@ impl ServedClients {
         }
     }
 
-    /// Whether the session is one of the ensemble's as this server knows it, or a local one.
+    /// Whether this server knows the session, as a global or a local one.
     pub(in crate::pipeline) fn is_known(&self, state: &StateMachine, session: SessionId) -> bool {
         state.tree().sessions().contains(session)
             || self.local.as_ref().is_some_and(|local| local.contains(session))
@@ -61,8 +64,9 @@ impl ServedClients {
         context.counters.local_sessions.set(self.local.as_ref().map_or(0, LocalSessions::len) as u64);
     }
 
-    /// Returns a collector that has the rows of all cores to its inquirer. A listing of sessions first gets the sessions without a
-    /// connection to this server, and the ephemerals of all. A reservation takes effect.
+    /// Completes an operator's request that has the rows of all cores, and returns it to its sender. A
+    /// listing of sessions gets the sessions without a connection here, and the count of ephemerals. A
+    /// reservation of a session takes effect.
     pub(in crate::pipeline) fn return_gathered(&mut self, tree: &Tree, gather: Arc<Gather>) {
         if let Some(OperatorTask::Scan(piece)) = gather.task() {
             let range = piece.claim_range(tree.sessions().len());
@@ -82,7 +86,7 @@ impl ServedClients {
         self.fanout.return_gathered(gather);
     }
 
-    /// Has all connections closed, and forgets their sessions.
+    /// Closes all connections, and forgets their sessions.
     pub(in crate::pipeline) fn disconnect_all(&mut self, context: &TurnContext) {
         self.sessions.clear();
         if let Some(local) = &mut self.local {
@@ -107,7 +111,7 @@ impl ServedClients {
         let is_closed = header.kind == OpCode::CloseSession;
         if is_closed {
             self.report_end(context, &header);
-            self.sessions.closed(header.session);
+            self.sessions.finish_close(header.session);
             self.audit_gone(context, header.session, &changes);
         }
         Step {
@@ -119,10 +123,10 @@ impl ServedClients {
         }
     }
 
-    /// Logs the client of a session that this closeSession transaction has expired, if it was this server's.
+    /// Passes a closeSession to the record of departed clients. An expiry is logged if the client was here.
     #[cold]
     pub(in crate::pipeline) fn report_end(&self, context: &TurnContext, header: &TxnHeader) {
-        // Apache's leaders mark an expiry in the same way. The requests of clients count from 1.
+        // An expiry has the cxid 0, also from an Apache leader. The xids of clients count from 1.
         if header.cxid == 0 {
             let connection = self.sessions.connection(header.session);
             context.departures.session_expired(header.session, connection, context.clock.now_ms());
@@ -141,7 +145,7 @@ impl ServedClients {
         }
     }
 
-    /// Answers from the tree as it is now.
+    /// Builds the answer from the current tree, and sends it.
     pub(in crate::pipeline) fn answer_now(
         &mut self,
         context: &TurnContext,
@@ -163,7 +167,7 @@ impl ServedClients {
     ) -> Option<Delivery> {
         Some(match answer {
             LaterAnswer::Synced { reply_to, .. } => Delivery::Synced { reply_to },
-            // Its end was ordered ahead of this.
+            // The session was closed before the resumption was confirmed.
             LaterAnswer::Resumed { connection, session, .. } if !self.is_known(state, session) => {
                 Delivery::Refused { connection }
             }
@@ -205,8 +209,9 @@ pub(in crate::pipeline) fn send_readers(
     fanout.send_to_each(|core| delivery(state.reader_of(core)));
 }
 
-/// Whether this member has neither the session nor seen it end. Its leader may have been deposed without knowing, and the new
-/// one have created it. So the leader orders a transaction that does nothing: if a quorum takes that, there was no other.
+/// Whether a newer leader may have created the session: this member neither has it nor has seen it end. Its
+/// own leader may be deposed without knowing it. That leader then orders an empty transaction, whose commit
+/// proves that there is no newer leader.
 pub(in crate::pipeline) fn may_be_of_later_epoch(
     context: &TurnContext,
     state: &StateMachine,

@@ -1,14 +1,14 @@
 //! Finds the largest znode, the longest list of children and the highest sequence counter, for the alerts on their limits.
 //!
-//! The pipeline walks the tree slowly, so writes pay nothing. The three znodes that it has found are measured again at each step,
-//! so a gauge falls as soon as its znode shrinks.
+//! The pipeline walks the tree in small steps, so writes are not slowed. Each step also measures the three
+//! record holders again, so a gauge falls as soon as its znode shrinks.
 
 use super::used_up_counters::remedy;
 use crate::metrics::PipelineCounters;
 use zkfast_tree::{NodeRef, Tree};
 use zkfast_wire::Zxid;
 
-/// About 20 us. With 20 steps a second, a million znodes take 7 minutes.
+/// A step takes about 20 microseconds. With 20 steps a second, a million znodes take 7 minutes.
 const ZNODES_PER_STEP: usize = 128;
 
 /// The size of a list is estimated from this many names.
@@ -24,9 +24,10 @@ const LIMITS: [(&str, &str); 3] = [
     ("as its sequence counter", "the end of that counter"),
 ];
 
-/// The place of the sequence counter in [`LIMITS`].
+/// The index of the sequence counter in [`LIMITS`].
 const COUNTER: usize = 2;
 
+/// The size of a znode's data, the estimated size of its list of children, and its sequence counter.
 fn measure(node: NodeRef<'_>) -> [u64; 3] {
     let children = node.num_children().unsigned_abs() as usize;
     let sample: usize = node.children().take(children.min(SAMPLED_NAMES)).map(|name| 4 + name.len()).sum();
@@ -34,6 +35,7 @@ fn measure(node: NodeRef<'_>) -> [u64; 3] {
     [node.data_bytes() as u64, list_bytes as u64, node.persisted().cversion.cast_unsigned().into()]
 }
 
+/// The state of the walk. Each array has one entry for each of the [`LIMITS`].
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct Extremes {
     paths: [String; 3],
@@ -45,6 +47,7 @@ pub(in crate::pipeline) struct Extremes {
 }
 
 impl Extremes {
+    /// Visits the next znodes, and updates the gauges.
     pub(in crate::pipeline) fn step(&mut self, tree: &Tree, counters: &PipelineCounters, now_ms: u64) {
         let Some(root) = tree.node("/") else { return };
         let mut next = match self.next.take() {
@@ -74,6 +77,7 @@ impl Extremes {
         for (kind, limit) in [frame_bytes, frame_bytes, i32::MAX as u64].into_iter().enumerate() {
             let (path, value, (unit, name)) = (&self.paths[kind], values[kind], LIMITS[kind]);
             counters.extremes[kind].set(value);
+            // Warn above 80 % of the limit.
             if limit > 0 && value * 5 > limit * 4 && now_ms >= self.next_warning_ms[kind] {
                 self.next_warning_ms[kind] = now_ms + WARNING_PAUSE_MS;
                 let advice = match kind {

@@ -29,10 +29,10 @@ use zkfast_storage::{
 };
 use zkfast_wire::Zxid;
 
-/// Between two polls, which do no I/O. Shorter than the time that a busy server takes to fill a log.
+/// The time between two polls, which do no I/O. A busy server takes longer to fill a log.
 const POLL_MS: u64 = 50;
 
-/// Between two checks of the directories.
+/// The time between two checks of the directories.
 const CHECK_MS: u64 = 2000;
 
 /// The files that should exist, as input for the helper thread.
@@ -48,12 +48,14 @@ struct Check {
     may_create: bool,
 }
 
+/// The result of a check that could list both directories.
 struct Findings {
     expected_snapshot: Option<Zxid>,
     /// The expected snapshot, or else a newer one, such as the AdminServer writes.
     snapshot: Option<Zxid>,
-    /// By their first transactions, in rising order.
+    /// The first transactions of the missing logs, in rising order.
     missing_logs: Vec<Zxid>,
+    /// The result of recreating the directories and the small files in them, such as the epochs.
     restored: io::Result<()>,
     only_copies: OnlyCopies,
 }
@@ -67,11 +69,11 @@ struct Report {
 impl Check {
     fn run(self) -> Report {
         let findings = self.examine();
-        let lost = |inner: &Path| {
+        let lost_parent = |inner: &Path| {
             let outer = inner.parent()?;
             is_missing(if self.may_create { inner } else { outer }).then(|| outer.to_owned())
         };
-        let lost_directory = findings.is_err().then(|| self.dirs.distinct().find_map(lost)).flatten();
+        let lost_directory = findings.is_err().then(|| self.dirs.distinct().find_map(lost_parent)).flatten();
         Report { findings, lost_directory }
     }
 
@@ -80,7 +82,7 @@ impl Check {
             return Err(io::ErrorKind::NotFound.into());
         }
         let mut restored = self.helpers.restore_directories();
-        // A purge deletes snapshots before their logs. In this order its work is never taken for a loss.
+        // A purge deletes snapshots before their logs. Listing the logs first never mistakes it for a loss.
         let (logs, snapshots) = ((self.list_logs)(&self.dirs)?, self.dirs.snapshots()?);
         let snapshot = self.snapshot.and_then(|expected| {
             let mut candidates = snapshots.iter().filter(|file| file.zxid >= expected);
@@ -96,7 +98,7 @@ impl Check {
     }
 }
 
-/// Runs the checks, and starts the snapshots that the files call for.
+/// Runs the checks, and starts a snapshot when the files require one.
 pub(in crate::pipeline) struct FileWatch {
     dirs: DataDirs,
     helpers: Arc<HelperFiles>,
@@ -106,7 +108,7 @@ pub(in crate::pipeline) struct FileWatch {
     next_check_ms: u64,
     /// Checks that have failed in a row.
     failures: u64,
-    /// As of the last check. See [`Report::lost_directory`].
+    /// The directory that the last check found missing and could not recreate.
     lost_directory: Option<PathBuf>,
     /// Logs and snapshots are on one file system.
     is_disk_shared: bool,
@@ -154,15 +156,15 @@ impl FileWatch {
         // After a failure the disk may be full, so the log keeps to its reserved space.
         log.limit_new_files(if snapshots.has_failed() { usize::MAX } else { may_roll.into() });
         match self.running.as_ref().map(Receiver::try_recv) {
-            Some(Ok(report)) => self.note(report, log, state),
+            Some(Ok(report)) => self.handle_report(report, log, state),
             Some(Err(TryRecvError::Disconnected)) => self.running = None,
             None if now_ms >= self.next_check_ms => {
                 self.next_check_ms = now_ms + CHECK_MS;
-                // A server that has loaded nothing leaves its files as they are.
+                // A server with an empty tree purges no files.
                 if state.last_applied() > Zxid::ZERO {
                     state.snapshots.check_space();
                 }
-                let (check, (sender, receiver)) = (self.check(log, state), sync_channel(1));
+                let (check, (sender, receiver)) = (self.plan_check(log, state), sync_channel(1));
                 // Without a thread this check is skipped.
                 let started = self.checker.start(move || drop(sender.send(check.run())));
                 self.running = started.is_ok().then_some(receiver);
@@ -185,28 +187,28 @@ impl FileWatch {
         state: &mut StateMachine,
     ) {
         state.snapshots.await_threads();
-        let report = Check { may_create: true, ..self.check(log, state) }.run();
-        self.note(report, log, state);
+        let report = Check { may_create: true, ..self.plan_check(log, state) }.run();
+        self.handle_report(report, log, state);
         self.needed_log.await_write();
         self.needed_log.update(log, state.snapshots.newest());
         self.needed_log.await_write();
     }
 
-    fn check<F: LogDisk>(&self, log: &mut LogWriter<F>, state: &StateMachine) -> Check {
+    fn plan_check<F: LogDisk>(&self, log: &mut LogWriter<F>, state: &StateMachine) -> Check {
         let (durable, files) = (log.durable(), log.files());
         Check {
             dirs: self.dirs.clone(),
             helpers: Arc::clone(&self.helpers),
             list_logs: F::list_logs,
             snapshot: state.snapshots.newest(),
-            // A file surely has its name once its first record is durable.
+            // A log file is renamed into place, at the latest when its first record is durable.
             logs: files.spans.iter().copied().filter(|(first, _)| *first <= durable).collect(),
             deleted_through: files.deleted_through,
             may_create: self.failures > 0,
         }
     }
 
-    fn note<F: LogDisk>(
+    fn handle_report<F: LogDisk>(
         &mut self,
         Report { findings, lost_directory }: Report,
         log: &mut LogWriter<F>,
@@ -221,10 +223,11 @@ impl FileWatch {
             if log.files().is_newest_deleted {
                 log.roll();
             }
-            log.note_only_copies(findings.only_copies);
+            log.only_copies = findings.only_copies;
             findings.restored
         });
         self.failures = if outcome.is_ok() { 0 } else { self.failures + 1 };
+        // Warn once, at the second failure in a row.
         if let (Err(error), 2) = (outcome, self.failures) {
             log::warn!(
                 "cannot check or recreate the files in {} and {}: {error}. If files were deleted there, a restart may lose data. \
@@ -272,6 +275,7 @@ impl FileWatch {
         }
     }
 
+    /// Starts a snapshot if a needed file is missing, the newest one is old, or it lets logs be purged.
     fn start_snapshot<F: LogDisk>(&self, log: &mut LogWriter<F>, state: &mut StateMachine) {
         let (snapshots, applied) = (&state.snapshots, state.last_applied());
         let fits = |left_bytes| !self.is_disk_shared || left_bytes >= snapshots.expected_bytes(state.tree());

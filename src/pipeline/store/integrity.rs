@@ -19,10 +19,10 @@ const REBUILD_INTERVAL_MS: u64 = 60_000;
 
 /// The stages of the response to damaged memory.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-enum Memory {
+enum DamageStage {
     #[default]
     Intact,
-    /// Reported. The rebuild is off, or waits for the rate limit.
+    /// The damage is logged. `autoRepair` is off, or the rebuild waits for its rate limit.
     Damaged,
     /// A leader hands over, and the log catches up with the tree.
     Draining,
@@ -30,16 +30,16 @@ enum Memory {
     Rebuilt,
 }
 
-/// The state of the checks.
 #[derive(Default)]
 pub(in crate::pipeline) struct Integrity {
     /// `autoRepair`.
     is_enabled: bool,
     pub(in crate::pipeline) tree_config: TreeConfig,
-    memory: Memory,
+    damage: DamageStage,
     next_check_ms: u64,
     next_rebuild_ms: u64,
-    /// These three are the results of the last check.
+    /// The results of the last check: whether the digests differ, the ordered repair, and the count of
+    /// repairs.
     differs: bool,
     pending: Option<Repair>,
     repairs: u64,
@@ -70,13 +70,13 @@ impl Integrity {
     pub(in crate::pipeline) fn finish_check(&mut self, now_ms: u64, differs: bool) {
         self.differs = differs;
         // While digests differ, a repair can be ordered and completed within one interval.
-        let is_busy = self.memory == Memory::Draining || self.pending.is_some() || self.differs;
+        let is_busy = self.damage == DamageStage::Draining || self.pending.is_some() || self.differs;
         self.next_check_ms = if is_busy { now_ms } else { now_ms + CHECK_INTERVAL_MS };
     }
 
     pub(in crate::pipeline) const fn note_rebuild(&mut self, is_rebuilt: bool, now_ms: u64) {
         self.next_rebuild_ms = now_ms + REBUILD_INTERVAL_MS;
-        self.memory = if is_rebuilt { Memory::Rebuilt } else { Memory::Damaged };
+        self.damage = if is_rebuilt { DamageStage::Rebuilt } else { DamageStage::Damaged };
     }
 
     /// Logs an error, and shows `event` on the console.
@@ -94,8 +94,8 @@ impl Integrity {
         has_role: bool,
     ) -> Option<MemoryAction> {
         let action;
-        (self.memory, action) = match (self.memory, state.tree().is_damaged()) {
-            (Memory::Intact | Memory::Rebuilt, true) => {
+        (self.damage, action) = match (self.damage, state.tree().is_damaged()) {
+            (DamageStage::Intact | DamageStage::Rebuilt, true) => {
                 let consequence = match self.is_enabled {
                     true => {
                         "The snapshot that found it is discarded, and the tree will be rebuilt from the files. Test this machine's memory"
@@ -105,15 +105,15 @@ impl Integrity {
                     }
                 };
                 Self::report(context, "This server's tree is damaged in memory", consequence);
-                (Memory::Damaged, None)
+                (DamageStage::Damaged, None)
             }
-            (Memory::Damaged, true) if self.is_enabled && context.now_ms >= self.next_rebuild_ms => {
-                (Memory::Draining, Some(MemoryAction::Drain))
+            (DamageStage::Damaged, true) if self.is_enabled && context.now_ms >= self.next_rebuild_ms => {
+                (DamageStage::Draining, Some(MemoryAction::Drain))
             }
-            (Memory::Draining, true) if is_drained => (Memory::Draining, Some(MemoryAction::Rebuild)),
-            (Memory::Rebuilt, false) if has_role => (Memory::Intact, Some(MemoryAction::Snapshot)),
+            (DamageStage::Draining, true) if is_drained => (DamageStage::Draining, Some(MemoryAction::Rebuild)),
+            (DamageStage::Rebuilt, false) if has_role => (DamageStage::Intact, Some(MemoryAction::Snapshot)),
             // The leader's snapshot has replaced the tree.
-            (Memory::Damaged | Memory::Draining, false) => (Memory::Intact, None),
+            (DamageStage::Damaged | DamageStage::Draining, false) => (DamageStage::Intact, None),
             (unchanged, _) => (unchanged, None),
         };
         action

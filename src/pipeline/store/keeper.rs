@@ -14,7 +14,7 @@ use zkfast_wire::{
 use zkfast_zab::Event;
 
 impl ReplicatedStore {
-    /// As [`propose`](Self::propose), with the request taken from `body`.
+    /// Like [`propose`](Self::propose), for a Keeper write, which it decodes from `body`.
     #[cold]
     pub(in crate::pipeline) fn propose_keeper<F: LogDisk>(
         &mut self,
@@ -30,7 +30,7 @@ impl ReplicatedStore {
         let (operations, tree) = (request.operations(), self.state.tree());
         let lacks_memory =
             self.memory.is_refusing() && self.memory.lacks_room_for(tree, &worst_case(tree, operations));
-        // The caller has checked the space for a record as long as the request.
+        // The caller has checked the disk space only for a record as long as the request.
         if operations.iter().any(|operation| matches!(operation.extension, Extension::RemoveRecursive { .. }))
             && log.lacks_space(body.len() + tree.recursive_remove_bytes_max(), context.now_ms)
         {
@@ -40,6 +40,7 @@ impl ReplicatedStore {
         let zxid = self.next_zxid();
         let Proposal { session, cxid, .. } = *proposal;
         let header = TxnHeader { session, cxid: cxid.0, zxid, time_ms: context.wall_ms, kind: OpCode::Multi };
+        // The work that recursive removes have done.
         let mut steps = 0;
         let prepare = |tree: &mut Tree, out: &mut BytesMut| {
             steps = tree.prepare_keeper(&header, operations, proposal.identities, out).1;

@@ -11,7 +11,7 @@ mod used_up_counters;
 
 use super::{
     context::TurnContext,
-    memory::memory_guard::{MemoryGuard, REFUSAL, Say},
+    memory::memory_guard::{MemoryGuard, REFUSAL, MemoryRole},
     replication::{
         Replication,
         admission::{self, WriteAdmission},
@@ -61,7 +61,7 @@ impl ReplicatedStore {
         (body, identities): (&[u8], &[Id<'static>]),
         reply_to: Option<ReplyAddress>,
     ) -> Zxid {
-        let zxid = self.state.batch().next_zxid().unwrap_or_else(|| self.next_zxid());
+        let zxid = self.state.batch.next_zxid().unwrap_or_else(|| self.next_zxid());
         let header = TxnHeader { session, cxid, zxid, time_ms: context.wall_ms, kind };
         let overhead = draft.multi_parts() * admission::ENTRY_BYTES;
         let record_bytes = self.state.prepare_draft(&header, draft, body, identities, reply_to);
@@ -69,7 +69,8 @@ impl ReplicatedStore {
         zxid
     }
 
-    /// Prepares a transaction within the budgets, and returns its record. A valid write for which there is no memory becomes an error.
+    /// Prepares a transaction, charges it to admission control, and returns its record. A valid write for
+    /// which there is no memory becomes an error transaction.
     #[inline]
     pub(super) fn prepare(&mut self, context: &TurnContext, proposal: &Proposal<'_>, zxid: Zxid) -> Bytes {
         let (tree, time_ms) = (self.state.tree(), context.wall_ms);
@@ -126,14 +127,14 @@ impl ReplicatedStore {
         })
     }
 
-    /// Whether a write can be prepared from its draft. While memory is short, each is decoded again and checked for what it adds.
+    /// Whether a write can take the fast path. While the tree is full, the general path checks each for growth.
     #[inline]
     pub(super) fn accepts(&self, draft: &Draft) -> bool {
         !self.memory.is_refusing() && self.state.tree().accepts(draft)
     }
 
-    /// Once a turn, before requests are taken: brings the budgets up to date. Returns whether it has measured
-    /// the memory.
+    /// Updates the limits of admission and memory, and returns whether it has measured the process. Called
+    /// once a turn, before requests are taken.
     pub(super) fn watch_budgets(&mut self, context: &TurnContext, is_leader: bool) -> bool {
         let Self { state, memory, admission, .. } = self;
         admission.release(state.last_ordered(), state.last_applied());
@@ -151,7 +152,7 @@ impl ReplicatedStore {
         has_measured
     }
 
-    /// This server begins to lead.
+    /// On a new leader: lets writes wait briefly for the memory reports of all voters.
     pub(super) fn expect_voters(&mut self, context: &TurnContext) {
         let Some(members) = self.replication.node().membership() else { return };
         let voters = members.committed().voters().map(|member| member.id).collect();
@@ -159,7 +160,8 @@ impl ReplicatedStore {
         self.judge_memory(context, true, None);
     }
 
-    /// Decides what the voters' memory allows. The old link of a `joining` voter does not count.
+    /// Derives the limits for writes from the voters' memory reports. A `joining` voter's old link is
+    /// ignored.
     #[cold]
     pub(super) fn judge_memory(&mut self, context: &TurnContext, is_leader: bool, joining: Option<ServerId>) {
         let Self { state, memory, admission, replication, .. } = self;
@@ -167,7 +169,8 @@ impl ReplicatedStore {
         let tree_bytes = state.tree().memory_bytes();
         if is_leader && context.is_member {
             if node.learners().is_sending_snapshot_to_voter() {
-                // That voter would only request another one, also from the next leader.
+                // Do not hand over for this snapshot: that voter would request another one from the next
+                // leader.
                 memory.voters.keep_waiting(me);
             }
             let counts = |server: &ServerId| votes(replication, *server) && Some(*server) != joining;
@@ -175,19 +178,19 @@ impl ReplicatedStore {
             let (connected, responsive) =
                 (Vec::from_iter(followers.chain([me])), node.leader().responsive_voters(now_ms));
             memory.judge(
-                Say::Decides,
+                MemoryRole::Decides,
                 tree_bytes,
                 [&connected, &responsive],
                 |voters| node.ensemble().is_quorum(voters),
                 now_ms,
             );
         } else {
-            let say = match (context.is_member, votes(replication, me)) {
-                (false, _) => Say::Decides,
-                (true, true) => Say::Reports,
-                (true, false) => Say::Observes,
+            let memory_role = match (context.is_member, votes(replication, me)) {
+                (false, _) => MemoryRole::Decides,
+                (true, true) => MemoryRole::Reports,
+                (true, false) => MemoryRole::Observes,
             };
-            memory.judge(say, tree_bytes, [&[me], &[]], |_| false, now_ms);
+            memory.judge(memory_role, tree_bytes, [&[me], &[]], |_| false, now_ms);
         }
         admission.set_admitted_max(memory.limits.admitted_max, memory.limits.awaits_voter);
     }
@@ -202,18 +205,18 @@ impl ReplicatedStore {
         }
     }
 
-    /// The ensemble's configuration, if `/zookeeper/config` lacks it: no transaction in this history has set it.
-    pub(super) fn unshown_members(&self) -> Option<Ensemble> {
+    /// The ensemble's configuration, if `/zookeeper/config` lacks it because no transaction has set it.
+    pub(super) fn unpublished_members(&self) -> Option<Ensemble> {
         let members =
             Ensemble::parse(str::from_utf8(&self.replication.node().ensemble().members_text()).ok()?).ok()?;
         (self.replication.node().membership().is_some() && !self.state.tree().shows_members(&members))
             .then_some(members)
     }
 
-    /// Puts that configuration there. Only while no client is served.
-    pub(super) fn show_members(&mut self, context: &TurnContext) {
-        if let Some(members) = self.unshown_members() {
-            self.state.show_members(&members, context.clock.wall_ms());
+    /// Writes the ensemble's configuration to `/zookeeper/config`. Call it only while no client is served.
+    pub(super) fn publish_members(&mut self, context: &TurnContext) {
+        if let Some(members) = self.unpublished_members() {
+            self.state.publish_members(&members, context.clock.wall_ms());
         }
     }
 }

@@ -1,15 +1,15 @@
-//! The transactions that are in the log, or on their way there, and are not applied yet.
+//! The transactions that are appended to the log, but not applied yet.
 
 use crate::runtime::reply_address::ReplyAddress;
 use std::collections::VecDeque;
 use zkfast_wire::{Zxid, quorum::Proposals};
 
-/// Both queues are in zxid order.
+/// The pending transactions and their reply addresses, both in zxid order.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct PendingTransactions {
-    /// None is empty.
+    /// No batch is empty.
     batches: VecDeque<Proposals>,
-    /// For the transactions that were prepared for this server's clients.
+    /// The reply addresses of the transactions that were prepared for this server's clients.
     replies: VecDeque<(Zxid, ReplyAddress)>,
     count: usize,
 }

@@ -8,20 +8,23 @@ use crate::pipeline::options::ReapPolicy;
 use std::collections::VecDeque;
 use zkfast_tree::Tree;
 
-/// Candidates looked at in one turn: some 100 us on a tree that is not in the caches.
-const LOOKS_PER_TURN: usize = 512;
+/// The candidates that one turn checks. They take about 100 microseconds on a tree outside the CPU caches.
+const CANDIDATES_PER_TURN: usize = 512;
 
-/// Where the round stands.
+/// After a time without turns, the deletions of this many milliseconds may be proposed at once.
+const BURST_MS: i64 = 50;
+
+/// The progress of the current *round*: one check of all containers and TTL nodes.
 #[derive(Debug)]
 pub(in crate::pipeline) struct Reaper {
     policy: ReapPolicy,
     /// Wall clock of the next round, milliseconds.
     next_round_ms: i64,
-    /// Wall clock before which no further deletion is posted, milliseconds.
+    /// Wall clock before which no further deletion is proposed, milliseconds.
     next_delete_ms: i64,
-    /// The last candidate looked at, while a round is on.
+    /// During a round: the last candidate that was checked.
     after: Option<String>,
-    /// Found due in this round and not posted yet, at most [`LOOKS_PER_TURN`].
+    /// The paths that are due for deletion and not proposed yet, at most [`CANDIDATES_PER_TURN`].
     due: VecDeque<String>,
 }
 
@@ -36,9 +39,9 @@ impl Reaper {
         }
     }
 
-    /// Whether this turn has anything to do; begins a round whose time has come.
+    /// Begins a round if one is due. Returns whether a round is in progress.
     pub(in crate::pipeline) fn is_at_work(&mut self, wall_ms: i64) -> bool {
-        // A wall clock that was set back must not put the next round off for that long.
+        // A wall clock that was set back must not delay the next round by that time.
         self.next_round_ms = self.next_round_ms.min(wall_ms.saturating_add(self.policy.interval_ms));
         self.next_delete_ms = self.next_delete_ms.min(wall_ms.saturating_add(self.spacing_ms()));
         let is_idle = self.after.is_none() && self.due.is_empty();
@@ -53,13 +56,12 @@ impl Reaper {
         60_000 / self.policy.per_minute_max
     }
 
-    /// Whether the next deletion may be posted now; then the one after it has to wait.
+    /// The rate limit: returns whether a deletion may be proposed now, and counts it if so.
     pub(in crate::pipeline) fn may_delete(&mut self, wall_ms: i64) -> bool {
         if wall_ms < self.next_delete_ms {
             return false;
         }
-        // Allow a small burst after a time without turns.
-        self.next_delete_ms = self.next_delete_ms.max(wall_ms - 50) + self.spacing_ms();
+        self.next_delete_ms = self.next_delete_ms.max(wall_ms - BURST_MS) + self.spacing_ms();
         true
     }
 
@@ -68,7 +70,7 @@ impl Reaper {
         if self.due.is_empty()
             && let Some(after) = self.after.take()
         {
-            let (due, rest) = tree.reapable(wall_ms, self.policy.never_used_ms, &after, LOOKS_PER_TURN);
+            let (due, rest) = tree.reapable(wall_ms, self.policy.never_used_ms, &after, CANDIDATES_PER_TURN);
             self.due.extend(due);
             self.after = rest;
         }
@@ -78,7 +80,7 @@ impl Reaper {
         !self.due.is_empty()
     }
 
-    /// Whether the next turn can search on at once.
+    /// Whether the next turn can continue the search at once.
     pub(in crate::pipeline) fn is_searching(&self) -> bool {
         self.after.is_some() && self.due.is_empty()
     }
@@ -103,8 +105,8 @@ mod tests {
         reaper.after = None;
         assert!(!reaper.is_at_work(11_999));
         assert!(reaper.is_at_work(12_000));
-        let posted = (12_000..13_000).filter(|now_ms| reaper.may_delete(*now_ms)).count();
-        assert!((10..=11).contains(&posted), "{posted} in a second, 600 a minute");
+        let deleted = (12_000..13_000).filter(|now_ms| reaper.may_delete(*now_ms)).count();
+        assert!((10..=11).contains(&deleted), "{deleted} in a second, 600 a minute");
         reaper.after = None;
         assert!(!reaper.is_at_work(5_000), "set back by seven seconds");
         assert!(reaper.is_at_work(6_000));

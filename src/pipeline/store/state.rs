@@ -30,10 +30,10 @@ use zkfast_wire::{
     quorum::{Proposals, ProposalsBuilder},
 };
 
-/// Bytes of one piece of the arena. At 200 bytes a record some 300 share one allocation.
+/// The size of one allocation of the arena. It holds about 300 records of 200 bytes.
 const ARENA_BYTES: usize = 64 * 1024;
 
-/// More than a record is longer than its request, as a rule: the header, a sequence number and the digest.
+/// The usual upper bound for the bytes that a record adds to its request: header, sequence number, digest.
 const RECORD_EXTRA_BYTES: usize = 128;
 
 /// The input for one transaction.
@@ -74,24 +74,23 @@ impl<'a> Proposal<'a> {
     }
 }
 
-/// Ends the process, whose state would be wrong from here on.
-fn unappliable(zxid: Zxid, error: &ApplyError) -> ! {
+/// Ends the process, because its tree would be wrong from here on.
+fn fail_to_apply(zxid: Zxid, error: &ApplyError) -> ! {
     end_process("a transaction cannot be applied", format_args!("{zxid}: {error}"))
 }
 
-/// Owns the tree.
 pub(in crate::pipeline) struct StateMachine {
     tree: Tree,
     pending: PendingTransactions,
     /// Drafted writes that are prepared, and not pending yet. Empty between two groups of requests.
-    batch: ProposalsBuilder,
-    /// Single records are cut from this, so that a record costs no allocation of its own.
+    pub(in crate::pipeline) batch: ProposalsBuilder,
+    /// Single records are slices of this buffer, so that a record needs no allocation of its own.
     arena: BytesMut,
     pub(in crate::pipeline) snapshots: Snapshots,
     pub(in crate::pipeline) reclaimer: Reclaimer,
     helpers: HelperWatch,
-    /// Memory that the transactions applied since the start took, bytes ([`kept_bytes`]).
-    applied_bytes: u64,
+    /// The sum of [`kept_bytes`] over all transactions that were applied since the start.
+    pub(in crate::pipeline) applied_bytes: u64,
     /// The header times of recently applied transactions, run-length encoded as (time, count).
     applied_times: Vec<(i64, u64)>,
     /// Digest mismatches of the trees that this one has replaced.
@@ -203,10 +202,6 @@ impl StateMachine {
         )
     }
 
-    pub(in crate::pipeline) const fn batch(&self) -> &ProposalsBuilder {
-        &self.batch
-    }
-
     /// Takes the batch, if one has begun. It is pending from now on.
     pub(in crate::pipeline) fn finish_batch(&mut self) -> Option<Proposals> {
         let batch = self.batch.finish()?;
@@ -215,7 +210,7 @@ impl StateMachine {
         Some(batch)
     }
 
-    /// Makes space in the arena for the record of a request of so many bytes. A record that outgrows it is moved.
+    /// Reserves space in the arena for the record of a request. A record that outgrows it is moved.
     #[inline]
     pub(in crate::pipeline) fn reserve(&mut self, request_bytes: usize) {
         let bytes = request_bytes + RECORD_EXTRA_BYTES;
@@ -231,7 +226,8 @@ impl StateMachine {
         record
     }
 
-    /// Prepares the close of a session with many ephemerals: see [`Tree::prepare_large_close`].
+    /// Prepares the close of a session with many ephemerals. No other write may be prepared until it is
+    /// applied.
     #[cold]
     pub(in crate::pipeline) fn prepare_large_close(
         &mut self,
@@ -244,7 +240,7 @@ impl StateMachine {
         self.propose_record(zxid, proposal, record.into())
     }
 
-    /// Keeps records of the log until they are applied. False if this server prepared them, and has them already.
+    /// Keeps appended records until they are applied. Returns false if this server has prepared them itself.
     pub(in crate::pipeline) fn receive(&mut self, batch: &Proposals) -> bool {
         let is_new = self.pending.last().is_none_or(|last| last < batch.first());
         if is_new {
@@ -272,21 +268,21 @@ impl StateMachine {
     /// Whether any transaction of this session is pending.
     pub(in crate::pipeline) fn has_pending_of(&self, session: SessionId) -> bool {
         // A record begins with its session.
-        let begin = session.0.to_be_bytes();
-        self.pending.records().any(|(_, record)| record.starts_with(&begin))
+        let prefix = session.0.to_be_bytes();
+        self.pending.records().any(|(_, record)| record.starts_with(&prefix))
     }
 
-    /// A role begins or ends: pending transactions stay, but nothing is prepared on top of them any more.
+    /// Forgets the prepared changes when a role begins or ends. The pending transactions stay.
     pub(in crate::pipeline) fn discard_prepared(&mut self) {
         self.tree.discard_pending();
     }
 
-    /// No client waits for a pending transaction any more.
+    /// Forgets which clients wait for the pending transactions.
     pub(in crate::pipeline) fn clear_reply_addresses(&mut self) {
         self.pending.clear_replies();
     }
 
-    /// See [`Tree::take_recount`].
+    /// Whether a new quota was prepared since the last call. Applying it walks the quota's whole subtree.
     pub(in crate::pipeline) fn take_recount(&mut self) -> bool {
         self.tree.take_recount()
     }
@@ -329,7 +325,7 @@ impl StateMachine {
         let (zxid, record) = (batch.first(), batch.first_record());
         prefetch_next_read(record);
         let applied =
-            self.tree.apply_within(batch.buffer(), record).unwrap_or_else(|error| unappliable(zxid, &error));
+            self.tree.apply_within(batch.buffer(), record).unwrap_or_else(|error| fail_to_apply(zxid, &error));
         assert!(applied.header.zxid == zxid, "applied out of order");
         self.applied_bytes += kept_bytes(record.len(), &applied);
         self.pending.remove_oldest();
@@ -359,7 +355,7 @@ impl StateMachine {
             false => self
                 .tree
                 .apply_into(batch.buffer(), record, answer, changes)
-                .unwrap_or_else(|error| unappliable(zxid, &error)),
+                .unwrap_or_else(|error| fail_to_apply(zxid, &error)),
         };
         assert!(header.zxid == zxid, "applied out of order");
         self.applied_bytes += kept_for_changes(record.len(), changes.len());
@@ -387,12 +383,12 @@ impl StateMachine {
 
     // Replacing
 
-    /// The log was truncated after `zxid`.
+    /// Drops the pending transactions after `zxid`, where the log was truncated.
     pub(in crate::pipeline) fn truncate_pending(&mut self, zxid: Zxid) {
         self.pending.truncate(zxid);
     }
 
-    /// From here on `tree` is the state. Pending transactions stay. Returns the tree that it replaces.
+    /// Replaces the tree, and returns the old one. The pending transactions stay.
     pub(in crate::pipeline) fn replace(&mut self, mut tree: Tree) -> Tree {
         *tree.session_ephemerals_max() = *self.tree.session_ephemerals_max();
         self.earlier_mismatches += self.tree.digest_mismatches().0;
@@ -405,13 +401,14 @@ impl StateMachine {
         std::mem::replace(&mut self.tree, tree)
     }
 
-    /// A role begins. A leader sends UPTODATE after all transactions that its snapshot may contain in part.
+    /// Counts a snapshot's digest that has not matched yet as a mismatch, when a role begins. A leader sends
+    /// UPTODATE after all transactions that its snapshot may contain in part.
     pub(in crate::pipeline) fn settle_digest(&mut self) {
         self.tree.settle_digest();
     }
 
-    /// See [`Tree::set_config`].
-    pub(in crate::pipeline) fn show_members(&mut self, lines: &Ensemble, wall_ms: i64) {
+    /// Writes a configuration to `/zookeeper/config` without a transaction.
+    pub(in crate::pipeline) fn publish_members(&mut self, lines: &Ensemble, wall_ms: i64) {
         self.tree.set_config(&lines.to_string(), Zxid(lines.version), wall_ms);
     }
 
@@ -422,25 +419,20 @@ impl StateMachine {
         self.snapshots.take(&mut self.tree);
     }
 
-    /// Writes a snapshot now, if the last one lacks anything.
+    /// Writes a snapshot at shutdown, unless the newest one is current.
     pub(in crate::pipeline) fn take_last_snapshot(&mut self) {
         self.snapshots.take_last(&mut self.tree);
     }
 
     // Memory
 
-    /// See [`kept_bytes`]; the sum over all applied transactions.
-    pub(in crate::pipeline) const fn applied_bytes(&self) -> u64 {
-        self.applied_bytes
-    }
-
-    /// In an idle turn; whether there is more to free at once.
+    /// Frees old versions and compacts the tree, in an idle turn. Returns whether more work is ready.
     pub(in crate::pipeline) fn reclaim(&mut self, context: &TurnContext, now_ms: u64) -> bool {
         self.reclaimer.work(&mut self.tree, self.applied_bytes, self.pending.is_empty(), now_ms)
             || self.reclaimer.compact(context, &mut self.tree, self.applied_bytes, true)
     }
 
-    /// Once a turn: limits the memory around the tree. Returns true a few times a second.
+    /// Limits the memory around the tree, once a turn. Returns whether it has measured the process.
     pub(in crate::pipeline) fn watch_memory(&mut self, context: &TurnContext) -> bool {
         self.reclaimer.watch(context, &mut self.tree, self.applied_bytes, self.pending.is_empty())
     }
@@ -466,8 +458,9 @@ impl StateMachine {
 
     // Metrics
 
-    /// T42: logs the last limit that was exceeded. Once a tick.
-    pub(in crate::pipeline) fn report_quota(&mut self) {
+    /// Logs the refused ephemerals, the last exceeded quota (T42) and the used-up sequence counters (T7).
+    /// Called once a tick.
+    pub(in crate::pipeline) fn report_refusals(&mut self, now_ms: u64) {
         for refused in self.tree.take_refused_ephemerals() {
             let client =
                 self.counters.limited.add(Limited::EphemeralRefused, &refused.identities, refused.count);
@@ -484,10 +477,6 @@ impl StateMachine {
             self.counters.quota_refusals.add(self.tree.take_quota_refusals());
             log::warn!("Quota exceeded: {path} [current {what}={wanted}, {kind} limit={limit}]");
         }
-    }
-
-    /// T7: logs the refused sequential creates. Once a tick.
-    pub(in crate::pipeline) fn report_used_up_counters(&mut self, now_ms: u64) {
         for line in self.used_up_counters.take_lines(&mut self.tree, now_ms) {
             log::warn!("{line}");
         }
@@ -501,7 +490,6 @@ impl StateMachine {
         self.earlier_comparisons + self.tree.digests_compared() - self.loaded_comparisons
     }
 
-    /// Updates the metrics of the tree.
     pub(in crate::pipeline) fn publish_metrics(&self) {
         self.counters.last_applied.set(self.tree.last_applied().0.cast_unsigned());
         self.counters.znodes.set(self.tree.node_count() as u64);
@@ -517,7 +505,7 @@ impl StateMachine {
         }
     }
 
-    /// P34: the first mismatch is logged at once, the others with each power of two.
+    /// Logs the first mismatch, and then each time that their number reaches a power of two (P34).
     #[cold]
     fn report_mismatch(&self, mismatches: u64, last: Option<Zxid>) {
         let published = self.counters.digest_mismatches.get();
@@ -543,10 +531,5 @@ impl StateMachine {
     /// Applies a record that did not pass the log.
     pub(in crate::pipeline) fn apply_unlogged(&mut self, record: &Bytes) -> Applied {
         self.tree.apply(record).expect("a good record")
-    }
-
-    /// As if so many bytes of transactions had been applied.
-    pub(in crate::pipeline) const fn add_applied_bytes(&mut self, bytes: u64) {
-        self.applied_bytes += bytes;
     }
 }

@@ -1,4 +1,5 @@
-//! Logs the sequential creates that a used-up counter has refused, summed up by parent, with the remedy.
+//! Reports the sequential creates that were refused because their parent's 32-bit sequence counter is used
+//! up. There is one log line for each parent, with the fix.
 
 use zkfast_host::text::shell_word;
 use zkfast_tree::Tree;
@@ -6,7 +7,7 @@ use zkfast_tree::Tree;
 /// The least time between two reports.
 const REPORT_PAUSE_MS: u64 = 60_000;
 
-/// A command names its path three times, and a path can have a megabyte.
+/// The longest path that a line shows. The suggested command repeats it 3 times, and it can have 1 MiB.
 const COMMAND_PATH_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
@@ -15,7 +16,6 @@ pub(super) struct UsedUpCounters {
 }
 
 impl UsedUpCounters {
-    /// The log lines that are due.
     pub(super) fn take_lines(&mut self, tree: &mut Tree, now_ms: u64) -> Vec<String> {
         if now_ms < self.next_report_ms {
             return Vec::new();
@@ -35,8 +35,8 @@ impl UsedUpCounters {
     }
 }
 
-/// How to get new numbers. The delete fails while a lock is held or a queue has items, and the export keeps
-/// the parent's data and ACL.
+/// The advice for a parent whose counter is used up. Its delete fails while a lock is held or a queue has
+/// items, and its export keeps the parent's data and ACL.
 pub(super) fn remedy(parent: &str) -> String {
     if ["/", "/zookeeper"].contains(&parent) || parent.len() > COMMAND_PATH_BYTES_MAX {
         return "Let the application use another parent".to_owned();

@@ -4,7 +4,7 @@ use super::fixture::{Fixture, author, zxid};
 use crate::memory::{brake::Moment, gauge::Measurement};
 use crate::pipeline::{
     memory::{
-        memory_guard::{MemoryGuard, REFUSAL, Say},
+        memory_guard::{MemoryGuard, REFUSAL, MemoryRole},
         quorum::WriteSums,
         readers::PinnedReaders,
     },
@@ -318,7 +318,7 @@ fn small_ephemerals_and_containers_fit_into_a_full_tree() {
             let path = format!("/{}", tree.node_count());
             write(&mut tree, &create(path, VALUE.len(), None));
         }
-        guard.judge(Say::Decides, bytes, [&[ServerId(0)], &[]], |_| false, 0);
+        guard.judge(MemoryRole::Decides, bytes, [&[ServerId(0)], &[]], |_| false, 0);
         guard.watch_tree(tree.memory_bytes());
         Vec::from_iter(requests.iter().map(|request| guard.lacks_room_for(&tree, request)))
     };

@@ -210,7 +210,7 @@ fn pipeline_takes_no_requests_while_waiting_for_core() {
     let mut reader = pipeline.owners.store.state.reader_of(0);
     assert!(reader.activate());
     pipeline.owners.clients.fanout.send_to_core(0, Delivery::View(Zxid(1)));
-    pipeline.owners.store.state.add_applied_bytes(KEPT_BYTES);
+    pipeline.owners.store.state.applied_bytes += KEPT_BYTES;
     while !pipeline.owners.clients.fanout.is_evicted(0) {
         assert!(pipeline.owners.context.now_ms < 10_000, "it is never evicted");
         time.pass(Duration::from_millis(10));
@@ -218,7 +218,7 @@ fn pipeline_takes_no_requests_while_waiting_for_core() {
     }
     pipeline.work(&stop).expect("a disk");
     assert_eq!(pipeline.pause(), None, "the other cores are served");
-    pipeline.owners.store.state.add_applied_bytes(KEPT_BYTES);
+    pipeline.owners.store.state.applied_bytes += KEPT_BYTES;
     pipeline.work(&stop).expect("a disk");
     assert_eq!(pipeline.pause(), Some(Pause::StalledClientCore));
 }

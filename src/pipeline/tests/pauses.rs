@@ -65,7 +65,7 @@ fn stalled_snapshot_writer_counts_as_stalled_helper() {
     let time = fixture.stop_time(1000);
     let mut reader = fixture.alone().owners.store.state.moving_reader();
     for _ in 0..2 {
-        fixture.pipeline.owners.store.state.add_applied_bytes(KEPT_BYTES);
+        fixture.pipeline.owners.store.state.applied_bytes += KEPT_BYTES;
         assert_eq!(run(&mut fixture, time, TURN_MS), []);
     }
     fixture.submissions.push(write(OpCode::SetData)).expect("room");

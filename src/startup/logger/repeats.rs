@@ -1,5 +1,5 @@
-//! Decides which log lines are written, and sums up the others. It runs on the logger's thread, and reads no
-//! clock.
+//! Rate-limits repeated log lines, and writes summaries of the omitted ones. It runs on the logger's thread,
+//! and reads no clock.
 //!
 //! A line must fit into two budgets. The budget of its text is small, so a retrying client is summed up soon
 //! and hides no other client. The budget of its log statement is large, so a burst of different lines is
@@ -19,7 +19,7 @@ const SITE_BUDGET: Budget = Budget { lines: 2000, refill: Duration::from_secs(3)
 
 /// A longer message is charged as several lines, and is cut to this length in a summary.
 const LINE_BYTES: usize = 1024;
-/// Texts that have a budget at one time. Further texts are limited only by their statement's budget.
+/// The most texts that have a budget at a time. Further texts are limited only by their statement's budget.
 const TEXTS_MAX: usize = 4096;
 
 /// The first summary comes soon, so that the reader knows that lines are missing.

@@ -17,7 +17,6 @@ pub(super) const STANDARD_ERROR: &str = "/proc/self/fd/2";
 /// The pause after a failure. Without it, the warning would cause the next attempt.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
-/// The rotation of standard error.
 pub(super) struct Rotation {
     path: PathBuf,
     failed_at: Option<Instant>,
@@ -46,7 +45,7 @@ impl Rotation {
 
     fn rotate(&self, open: &Metadata) -> io::Result<()> {
         let older = self.path.with_added_extension("1");
-        // If another program has renamed the file, its copy may be `older`, and must not be replaced.
+        // If another program has already renamed the open file, perhaps to `older`, it must not be replaced.
         let is_in_place = fs::metadata(&self.path)
             .is_ok_and(|named| (named.dev(), named.ino()) == (open.dev(), open.ino()));
         if is_in_place {

@@ -15,7 +15,6 @@ use zkfast_host::launch::{address, options::ServeOptions};
 use zkfast_tls::Opening;
 use zkfast_wire::Ensemble;
 
-/// Binds the ports that `options` name.
 pub(super) fn bind(options: &ServeOptions) -> Result<Vec<ClientPort>, StartError> {
     let plain = if options.cfg.tls.is_unified { Some(Opening::Either) } else { None };
     let wanted = [(options.client_address, plain), (options.secure_address, Some(Opening::Secure))];
@@ -33,11 +32,11 @@ pub(super) fn bound_address(ports: &[ClientPort], is_secure: bool) -> Option<Soc
     ports.iter().find(|port| (port.opening == Some(Opening::Secure)) == is_secure)?.listener.local_addr().ok()
 }
 
-/// Describes a port for the log: its address, TLS, and whether other hosts can reach it.
-/// A member gets no advice: `check` has it for a voter, and an observer may serve only its own host.
-pub(super) fn shown(port: &ClientPort, is_member: bool) -> String {
+/// Describes a port for the log: its address, TLS, and whether other hosts can reach it. A member gets no
+/// advice on a loopback port: `zkfast check` warns a voter, and an observer may be meant for its own host.
+pub(super) fn describe(port: &ClientPort, is_member: bool) -> String {
     let Ok(address) = port.listener.local_addr() else { return "a port".to_owned() };
-    let speech = match port.opening {
+    let transport = match port.opening {
         None => "",
         Some(Opening::Secure) => " (TLS)",
         Some(Opening::Either) => " (TLS or plain)",
@@ -47,7 +46,7 @@ pub(super) fn shown(port: &ClientPort, is_member: bool) -> String {
         true => " (this machine only; --client-address 0.0.0.0 or clientPortAddress opens it to other hosts)",
         false => "",
     };
-    format!("{address}{speech}{reach}")
+    format!("{address}{transport}{reach}")
 }
 
 /// Logs the lines of Apache's `ServerCnxnFactory`. Test harnesses connect when they see them, so call this once the ports are served.
@@ -75,7 +74,8 @@ fn java_text(host: Option<&str>, bound: SocketAddr) -> String {
     format!("{name}/{ip}:{}", bound.port())
 }
 
-/// Keeps the listeners at the addresses after the `;` of this server's line. It resolves names, so it has a thread of its own.
+/// Moves the listeners when a reconfig changes the client addresses in this server's line (after the `;`). It
+/// resolves names, so it has a thread of its own.
 pub(super) struct PortMover {
     cfg: Config,
     ports: Arc<MovablePorts>,
@@ -83,7 +83,8 @@ pub(super) struct PortMover {
 }
 
 impl PortMover {
-    /// Starts the thread. It ends when the returned function, which takes each committed configuration and never blocks, is dropped.
+    /// Starts the thread, and returns a function that takes each committed configuration without blocking.
+    /// The thread ends when that function is dropped.
     pub(super) fn start(
         cfg: &Config,
         ports: Arc<MovablePorts>,
@@ -117,6 +118,7 @@ impl PortMover {
         })
     }
 
+    /// Applies one changed address of the server line, or logs why that needs a restart.
     fn follow(&self, wanted: Option<&HostPort>, is_secure: bool) {
         let (old, wanted) = match (bound_address(&self.ports.current(), is_secure), wanted) {
             (Some(old), _) if is_secure && self.cfg.member.tls.has_secure_port_key => {

@@ -43,7 +43,7 @@ pub(super) struct OpenedData {
     pub(super) log_config: LogConfig,
     pub(super) snapshots: SnapshotPolicy,
     pub(super) start: StartStatus,
-    /// The check of what the start has skipped ends when all clones of this are dropped.
+    /// Dropping all clones of this ends the background check of the files that the recovery has skipped.
     pub(super) deferred_check: mpsc::Sender<()>,
     /// `None` on a standalone server.
     pub(super) member: Option<MemberOptions>,
@@ -62,14 +62,14 @@ pub(super) fn open(
     known_members::check_standalone(cfg)?;
     check_needed_log(cfg, dirs)?;
     if has_other_voters(cfg) {
-        // The record is from a time without other voters, and is no longer kept up to date.
+        // `neededLog` dates from a time without other voters, and is no longer kept up to date.
         needed_log::clear(&dirs.snapshots).map_err(refused)?;
     }
     let growth = start_prefaulting();
-    let (is_member, is_vouched) = (options.ensemble.is_some(), directories::is_vouched(&cfg.storage, dirs));
+    let (is_member, may_form_ensemble) = (options.ensemble.is_some(), directories::is_vouched(&cfg.storage, dirs));
     // Each call draws a new hash seed.
     let tree_config = || TreeConfig { growth: growth.clone(), ..directories::tree_config(cfg, is_member) };
-    let recovery = directories::recovery_options(cfg, is_member, is_vouched);
+    let recovery = directories::recovery_options(cfg, is_member, may_form_ensemble);
     if cfg.memory_limit.bytes().is_some() {
         let tree_mib = cfg.memory_limit.budget().tree_bytes() >> 20;
         log::info!("memory limit: {}, of which the tree may take {tree_mib} MiB", cfg.memory_limit);
@@ -87,7 +87,8 @@ pub(super) fn open(
         memory::give_back();
         Ok((recovered, damage))
     };
-    // On a thread that ends: this one sleeps, and would never give back what the pipeline frees in its pages.
+    // Recover on a temporary thread. Freed memory returns to the thread that allocated it, and this thread
+    // will sleep, so it would never release what the pipeline frees.
     let (mut recovered, damage) = std::thread::scope(|scope| {
         let thread =
             std::thread::Builder::new().name("recovery".to_owned()).spawn_scoped(scope, recover_and_free);
@@ -112,7 +113,7 @@ pub(super) fn open(
         }
         config.votes_empty = !(recovery.doubts_empty && recovered.is_empty());
         config.is_repair_enabled = cfg.storage.auto_repair;
-        config.health = StartHealth { is_declared_new: is_vouched && !cfg.storage.create_database, ..health };
+        config.health = StartHealth { is_declared_new: may_form_ensemble && !cfg.storage.create_database, ..health };
         history.members = logged.map(|lines| lines.to_string().into());
         Ok((settings, config, history))
     });
@@ -181,7 +182,7 @@ fn start_deferred_check(recovered: &Recovered, dirs: &DataDirs) -> Result<mpsc::
     Ok(sender)
 }
 
-/// The recovery may have removed a log without records, and an earlier release has recorded nothing.
+/// Rewrites `neededLog`. The recovery may have removed an empty log, and the file may not exist yet.
 fn record_needed_log(dirs: &DataDirs, recovered: &Recovered) {
     // A failure only makes tools look in one directory. The next write reports the cause.
     let _ = needed_log::write_directory(dirs);
@@ -213,8 +214,8 @@ fn log_config(options: &ServeOptions, dirs: &DataDirs) -> LogConfig {
         force_sync: cfg.storage.force_sync,
         way: cfg.storage.log_way.map(ring_check::usable_way),
         size_limit_kib: u64::try_from(cfg.storage.log_file_kib_max).ok(),
-        // A pipeline with a thread of its own has nothing else to do while the disk writes; a member's has handed the
-        // turn's packets to its sockets before.
+        // A pipeline with its own thread writes the log itself, because it has no other work meanwhile. A
+        // member has already sent the turn's packets.
         writes_in_place: options.has_own_pipeline_thread(),
         gauges: Arc::default(),
     }

@@ -18,6 +18,7 @@ pub(super) fn listener(
     let mut files = files.map(|files| FileKeeper { files, me, stored: cfg.ensemble.clone(), is_failing: false });
     let start_mover = || PortMover::start(cfg, Arc::clone(ports), Arc::clone(registry));
     let mut move_port = cfg.member.reconfig_enabled.then(start_mover).transpose()?;
+    // The first call also records the server lines with which this server was started.
     let mut start = Some((DataDirs::new(&cfg.data_dir, None).snapshots, cfg.ensemble.clone()));
     Ok(Box::new(move |stored| {
         if let Some((directory, lines)) = start.take()
@@ -33,7 +34,7 @@ pub(super) fn listener(
     }))
 }
 
-/// Keeps the files up to date (Q66).
+/// Keeps zoo.cfg and its dynamic configuration files up to date (Q66).
 struct FileKeeper {
     files: MemberFiles,
     me: ServerId,

@@ -1,5 +1,5 @@
-//! Refuses a start with one port for two purposes. Otherwise the second bind fails, and blames another
-//! process.
+//! Refuses a start that uses one port for two purposes. Otherwise the second bind would fail with a message
+//! that blames another process.
 
 use std::net::SocketAddr;
 use zkfast_config::{
@@ -9,7 +9,7 @@ use zkfast_config::{
 use zkfast_host::launch::{address, options::ServeOptions};
 use zkfast_wire::ServerId;
 
-/// Checks the addresses that the server would bind, whether its line, a key or a flag names them.
+/// Checks all addresses that the server would bind, from its server line, its keys and its flags.
 pub(super) fn check(options: &ServeOptions) -> Result<(), StartError> {
     let [client, secure] = [options.client_address, options.secure_address].map(|address| {
         address.map(|address: SocketAddr| HostPort { host: address.ip().to_string(), port: address.port() })
@@ -27,7 +27,7 @@ pub(super) fn check(options: &ServeOptions) -> Result<(), StartError> {
         let host = if settings.keys.listens_on_all {
             "::".to_owned()
         } else if client_ports.contains(&peer.quorum_port) || client_ports.contains(&peer.election_port) {
-            // Only then is the lookup worth its time.
+            // The name is resolved only if the port numbers collide, because a lookup can be slow.
             address::named(&options.cfg.listen, &peer.host, 0)
                 .map_or_else(|_| peer.host.clone(), |found| found.ip().to_string())
         } else {

@@ -2,7 +2,7 @@
 
 use crate::{
     clients::ClientCore,
-    pipeline::{self, Bell, Pipeline, PipelineThread, StopFlag, Work},
+    pipeline::{self, WakeSource, Pipeline, PipelineThread, StopFlag, Work},
     runtime::{
         lanes::BellEnd,
         placement::{self, Placement},
@@ -21,7 +21,8 @@ use zkfast_storage::LogFailure;
 /// The prefix of the names of the client cores' threads.
 const CLIENT_CORE: &str = "client-";
 
-/// Starts the pipeline and the client cores. `bell` is the pipeline's if it has a thread of its own.
+/// Starts the pipeline and the client cores. `bell` is the receiving end of the pipeline's eventfd. It is
+/// `None` if the pipeline shares one thread with the only client core.
 pub(super) fn start_cores(
     options: &ServeOptions,
     placement: &Placement,
@@ -30,19 +31,17 @@ pub(super) fn start_cores(
     bell: Option<BellEnd>,
     stop: &Arc<StopFlag>,
 ) -> Result<Vec<JoinHandle<()>>, StartError> {
-    let mut cores = Vec::new();
     let stop = Arc::clone(stop);
     let Some(bell) = bell else {
         let client = clients.pop().expect("there is one client core at least");
-        cores.push(start_core("zkfast".to_owned(), placement.cpu(0), move || {
-            run_on_one_thread(pipeline, client, &stop)
-        })?);
-        return Ok(cores);
+        let run = move || run_on_one_thread(pipeline, client, &stop);
+        return Ok(vec![start_core("zkfast".to_owned(), placement.cpu(0), run)?]);
     };
+    let mut cores = Vec::new();
     let pinned_to = placement.cpu(options.cores - 1);
     let bell = match options.ensemble {
-        Some(_) => Bell::Member(bell),
-        None => Bell::Alone(bell.into_sleeper().map_err(StartError::descriptors)?),
+        Some(_) => WakeSource::Member(bell),
+        None => WakeSource::Alone(bell.into_sleeper().map_err(StartError::descriptors)?),
     };
     for (thread, name) in
         PipelineThread::pair(pipeline, bell, stop).into_iter().zip(["pipeline", "pipeline-2"])
@@ -58,7 +57,6 @@ pub(super) fn start_cores(
     Ok(cores)
 }
 
-/// Starts the thread of one core.
 fn start_core(
     name: String,
     cpu: Option<usize>,
@@ -70,7 +68,7 @@ fn start_core(
         }
         // An embedding program may unwind. A server that has lost a core would keep its ports and could not be stopped.
         if let Err(failure) = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| std::process::abort()) {
-            die(&failure);
+            exit_after_log_failure(&failure);
         }
     };
     std::thread::Builder::new().name(name).spawn(run).map_err(StartError::thread)
@@ -99,7 +97,7 @@ fn run_on_one_thread(
 }
 
 /// Exits after a failure of the transaction log, before anything else can be acknowledged.
-fn die(failure: &LogFailure) -> ! {
+fn exit_after_log_failure(failure: &LogFailure) -> ! {
     log::error!(
         "the transaction log failed: {failure}. Nothing after the last completed flush was acknowledged, \
          unless forceSync=no. The server stops now; check the disk, then start it again."
@@ -107,24 +105,20 @@ fn die(failure: &LogFailure) -> ! {
     std::process::exit(1);
 }
 
-/// Waits for the ends of the cores. The pipeline's threads come first; by then the log is closed, and a client core whose thread
-/// gets no CPU does not delay the stop for long.
+/// Joins the threads of the cores, the pipeline's first. The log is closed then, so a client core whose
+/// thread gets no CPU is abandoned after 1 s.
 pub(super) fn join(cores: Vec<JoinHandle<()>>) -> Result<(), StartError> {
-    /// Between two checks of a client core that has not ended.
+    /// The time between two checks of a client core that has not ended.
     const POLL: Duration = Duration::from_millis(5);
     let mut deadline = None;
     for core in cores {
-        let is_client = core.thread().name().is_some_and(|name| name.starts_with(CLIENT_CORE));
-        if is_client {
+        if let Some(name) = core.thread().name().filter(|name| name.starts_with(CLIENT_CORE)) {
             let until = *deadline.get_or_insert_with(|| Instant::now() + Duration::from_secs(1));
             while !core.is_finished() && Instant::now() < until {
                 std::thread::sleep(POLL);
             }
             if !core.is_finished() {
-                log::warn!(
-                    "{} does not respond; stopping without it",
-                    core.thread().name().unwrap_or_default()
-                );
+                log::warn!("{name} does not respond; stopping without it");
                 continue;
             }
         }

@@ -62,7 +62,8 @@ pub(super) fn busy_polls(options: &ServeOptions) -> bool {
 }
 
 impl Wiring<'_> {
-    /// A client core that shares the pipeline's thread takes `bell_end`.
+    /// Builds the client cores. `bell_end` is the receiving end of the pipeline's eventfd, which a client
+    /// core takes if it shares the pipeline's thread.
     pub(super) fn client_cores(
         &self,
         config: &CoreConfig,

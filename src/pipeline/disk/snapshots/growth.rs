@@ -8,12 +8,12 @@ use crate::pipeline::options::SnapshotPolicy;
 /// The size of a log file beside a large tree, in percent of the last snapshot.
 const LOG_FILE_PERCENT: std::ops::Range<u64> = 150..250;
 
-/// The size of a small snapshot is multiplied by this factor. A longer log adds little replay time, and saves
-/// snapshots.
+/// Beside a small tree, a log file may be this many times as large as the snapshot. A longer log adds little
+/// replay time, and saves snapshots.
 const SMALL_TREE_FACTOR: u64 = 32;
 
-/// That product is at most the size of this many transactions. Each counts as at least
-/// `TRANSACTION_BYTES_MIN`, so the cap is at least 64 MiB.
+/// That larger size is capped at this many transactions. Each counts as at least `TRANSACTION_BYTES_MIN`, so
+/// the cap is at least 64 MiB.
 const SMALL_TREE_TRANSACTIONS: u64 = 1 << 18;
 const TRANSACTION_BYTES_MIN: u64 = 256;
 
@@ -32,7 +32,7 @@ struct LogSize {
 pub(super) struct LogGrowth {
     /// `snapCount` and `snapSizeLimitInKb`.
     limit: LogSize,
-    /// See [`SnapshotPolicy::awaits_growth`].
+    /// Both limits are defaults, so a snapshot also waits until the log has outgrown the last snapshot.
     pub(super) awaits_growth: bool,
     this_round: LogSize,
     last_round: LogSize,
@@ -80,12 +80,11 @@ impl LogGrowth {
         self.this_round.bytes += bytes as u64;
     }
 
-    /// Notes how far the disk lets one log file grow.
+    /// Derives `room_bytes` from the size to which the disk lets one log file grow.
     pub(super) const fn note_spare_bytes(&mut self, bytes: u64) {
         self.room_bytes = bytes.saturating_mul(LOG_PER_SNAPSHOT_MAX - 1);
     }
 
-    /// The bytes of log in this round.
     pub(super) const fn bytes(&self) -> u64 {
         self.this_round.bytes
     }
@@ -114,12 +113,12 @@ impl LogGrowth {
         if !self.awaits_growth {
             return 0;
         }
-        let drawn = |bytes: u64| bytes.saturating_mul(self.log_file_percent) / 100;
+        let randomized = |bytes: u64| bytes.saturating_mul(self.log_file_percent) / 100;
         let (last, this) = (self.last_round, self.this_round);
         let transaction_bytes = (last.bytes + this.bytes) / (last.transactions + this.transactions).max(1);
         let weighted_max = transaction_bytes.max(TRANSACTION_BYTES_MIN) * SMALL_TREE_TRANSACTIONS;
         let weighted = snapshot_bytes.saturating_mul(SMALL_TREE_FACTOR).min(weighted_max);
-        drawn(weighted).min(self.limit.bytes).max(drawn(snapshot_bytes))
+        randomized(weighted).min(self.limit.bytes).max(randomized(snapshot_bytes))
     }
 
     /// Lengthens a pause by this round's random factor, which is between 1 and 5/3.

@@ -68,9 +68,9 @@ pub(in crate::pipeline) enum SnapshotReason {
 /// A snapshot that waits for the end of a log. If it started earlier, it would need that log too.
 #[derive(Clone, Copy, Debug)]
 struct Request {
-    /// A transaction of that log.
+    /// The last transaction of that log at the time of the request.
     zxid: Zxid,
-    /// False after a short log, and once another snapshot has become due.
+    /// Whether to wait for the end of the log. False for a short log, and once another snapshot is due.
     may_wait: bool,
 }
 
@@ -81,7 +81,7 @@ struct Newest {
     zxid: Option<Zxid>,
     /// 0 if there has been no snapshot.
     bytes: u64,
-    /// When it is too old, in milliseconds of the server's clock.
+    /// When the snapshot becomes too old, in milliseconds of the server's clock.
     stale_ms: u64,
 }
 
@@ -171,7 +171,6 @@ impl Snapshots {
             && self.clock.now_ms() >= self.writer.attempt_ms.start + RETRY_MS
     }
 
-    /// Whether the last attempt failed.
     pub(in crate::pipeline) fn has_failed(&self) -> bool {
         matches!(self.writer.outcome(), Some(AttemptOutcome::Interrupted | AttemptOutcome::Failed))
     }
@@ -267,13 +266,13 @@ impl Snapshots {
         }
     }
 
-    /// A check of the directory has found this snapshot, or none, in the place of [`newest`](Self::newest).
+    /// Replaces [`newest`](Self::newest) by the snapshot that a check of the directory has found, if any.
     pub(in crate::pipeline) const fn note_on_disk(&mut self, found: Option<Zxid>) {
         self.newest.zxid = found;
     }
 
-    /// Another server's snapshot of `bytes` bytes is the newest snapshot now.
-    pub(in crate::pipeline) fn adopted(&mut self, zxid: Zxid, bytes: u64) {
+    /// Records that a leader's snapshot was installed, and is the newest one now.
+    pub(in crate::pipeline) fn note_installed(&mut self, zxid: Zxid, bytes: u64) {
         self.purging.iter_mut().for_each(|purging| purging.is_purge_due = true);
         self.growth.start_round();
         self.writer.forget_outcome();
@@ -286,12 +285,12 @@ impl Snapshots {
 
     // Disk space
 
-    /// See [`LogGrowth::note_spare_bytes`].
+    /// Records the size to which the disk lets one log file grow.
     pub(in crate::pipeline) const fn note_spare_bytes(&mut self, bytes: u64) {
         self.growth.note_spare_bytes(bytes);
     }
 
-    /// See [`LogGrowth::log_file_bytes`].
+    /// The size to which log files may grow, which depends on the size of the last snapshot.
     pub(in crate::pipeline) fn log_file_bytes(&self) -> u64 {
         self.growth.log_file_bytes(self.last_bytes())
     }
@@ -301,7 +300,7 @@ impl Snapshots {
         self.purging.as_ref().is_some_and(AutoPurger::is_default)
     }
 
-    /// See [`AutoPurger::check_space`].
+    /// With default purging, removes old history in the background if the disk is nearly full.
     pub(in crate::pipeline) fn check_space(&mut self) {
         self.purging.iter_mut().for_each(AutoPurger::check_space);
     }
@@ -316,12 +315,14 @@ impl Snapshots {
         }
     }
 
-    /// The disk space that the log must leave for the next snapshot: from the least that is of use, to all.
+    /// The disk space that the log must leave free for the next snapshot. The end of the range is the wanted
+    /// space. If less than its start is free, the snapshot cannot fit anyway, and the log may use the space.
     ///
     /// Otherwise: 1. Clients fill the disk with logs while a snapshot is late. 2. The snapshot does not fit.
     /// 3. No log can be purged without it, so writes are refused for good.
     pub(in crate::pipeline) fn kept_free_bytes(&self, tree: &Tree) -> Range<u64> {
-        // If snapshots free nothing, the space is of more use to the log. A failed one is tried again.
+        // Without purging, a snapshot frees no space, so the log may use it all. A failed snapshot is
+        // retried.
         if !self.has_default_purging() {
             return 0..0;
         }

@@ -21,7 +21,7 @@ pub(super) struct AutoPurger {
     pub(super) purger: Arc<Mutex<Purger>>,
     worker: Worker,
     space_check: Option<WorkerTask>,
-    /// A leader's snapshot has turned this server's files into history, which may be too large.
+    /// Makes the next space check a full purge. Set after a leader's snapshot has superseded all older files.
     pub(super) is_purge_due: bool,
 }
 

@@ -25,7 +25,6 @@ use zkfast_storage::{
 use zkfast_tree::{SnapshotWriter, Tree};
 use zkfast_wire::Zxid;
 
-/// How an attempt ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AttemptOutcome {
     Written {
@@ -33,7 +32,7 @@ pub(super) enum AttemptOutcome {
         bytes: u64,
         ended_ms: u64,
     },
-    /// It found no file descriptor (R6), or was cancelled.
+    /// The attempt found no free file descriptor (R6), or was cancelled.
     Interrupted,
     Failed,
 }
@@ -96,6 +95,7 @@ impl BackgroundWriter {
         let (outcome, clock, tasks) = (Arc::clone(&self.outcome), self.clock, self.tasks);
         let (dirs, counters) = (self.dirs.clone(), Arc::clone(&self.counters));
         let snapshot = tree.snapshot();
+        // An injected fault for the simulator: a reader that keeps all old versions.
         let pinned = Mutation::SnapshotPins.is_on().then(|| tree.reader());
         let work = move || {
             let _pinned = pinned;
@@ -167,8 +167,8 @@ fn report_failure(error: &SnapshotError, outcome: &OnceLock<AttemptOutcome>) {
     }
 }
 
-/// A paced snapshot has a low priority unless writes wait for it. So has the purge that follows on this
-/// thread.
+/// Writes the snapshot. A *paced* one, which runs while clients are served, has a low priority unless writes
+/// wait for it. The purge that follows on this thread has a low priority too.
 fn write(
     snapshot: SnapshotWriter,
     dirs: &DataDirs,

@@ -36,13 +36,13 @@ use zkfast_tree::{SnapshotIndex, Tree, TreeConfig};
 use zkfast_wire::Zxid;
 use zkfast_zab::{Condition, Event, Health, LinkId, Node};
 
-/// Bytes of a snapshot read at a time.
+/// The bytes of a snapshot that are read at a time.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// A tree takes at most so many times the bytes of its snapshot: that of ephemerals without data.
+/// The highest ratio of a tree's memory to its snapshot's size. Ephemerals without data have it.
 const TREE_BYTES_FACTOR: u64 = 4;
 
-/// How long the readers of a tree are waited for before another one is built in its memory.
+/// How long to wait for the readers of the old tree, before the new tree is built in its memory.
 const READERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A snapshot that is being read.
@@ -92,22 +92,9 @@ impl SnapshotReceiver {
         Self { transfer: None, reports: channel() }
     }
 
-    /// The link is gone: whatever its thread has read is dropped (ZOOKEEPER-2872).
+    /// Forgets the transfer of a closed link, so that its snapshot is dropped (ZOOKEEPER-2872).
     pub(in crate::pipeline::peers) fn forget(&mut self, link: LinkId) {
         self.transfer.take_if(|transfer| transfer.link == link);
-    }
-
-    /// Registers a transfer, and returns the channel on which its thread reports.
-    fn begin(&mut self, link: LinkId, zxid: Zxid) -> Sender<Report> {
-        self.transfer = Some(Transfer { link, zxid, begun: Instant::now() });
-        self.reports.0.clone()
-    }
-
-    /// Takes a finished thread's report, and its transfer unless the link has closed.
-    fn poll(&mut self) -> Option<(Report, Option<Transfer>)> {
-        let report = self.reports.1.try_recv().ok()?;
-        let transfer = self.transfer.take_if(|transfer| transfer.link == report.link);
-        Some((report, transfer))
     }
 }
 
@@ -121,8 +108,9 @@ pub(in crate::pipeline) enum ReceivedSnapshot {
     Installed(SnapshotEnd),
 }
 
-/// Keeps a copy of the transactions after `kept`, which are about to go. A disk without space for it must not keep the server out of
-/// its ensemble. Without `force_sync`, a leader may also lack acknowledged ones.
+/// Saves a copy of the transactions after `kept`, which are about to be truncated. A failure is only logged,
+/// so that a full disk does not keep the server out of its ensemble. Without `force_sync`, the leader may
+/// also lack acknowledged transactions.
 fn save_above<F: LogDisk>(
     context: &TurnContext,
     log: &LogWriter<F>,
@@ -177,7 +165,7 @@ fn shut_files<F: LogDisk>(log: &mut LogWriter<F>, state: &mut StateMachine) {
     state.snapshots.await_threads();
 }
 
-/// From here on `tree` is the state. No client is served, so the client cores only change their readers.
+/// Replaces the tree. No client is served, so the client cores only change their readers.
 fn replace_tree(state: &mut StateMachine, fanout: &mut Fanout, tree: Tree) {
     state.truncate_pending(Zxid(i64::MIN));
     state.replace(tree);
@@ -197,7 +185,7 @@ pub(in crate::pipeline) fn free_tree(state: &mut StateMachine, fanout: &mut Fano
     let mut old = state.replace(Tree::new(config));
     send_readers(state, fanout, Delivery::Tree);
     fanout.wake();
-    // The last reader would free it, in its own time.
+    // Wait for the readers. Otherwise the last one would free the tree at some later time.
     let begun = Instant::now();
     while old.reader_count() > 0 && begun.elapsed() < READERS_TIMEOUT {
         std::thread::sleep(Duration::from_millis(1));
@@ -223,7 +211,7 @@ impl<L: PeerLinks> Peers<L> {
             self.proof.store_now(&dirs.snapshots, zxid);
         }
         or_end("a snapshot that must go cannot be removed", snapshot::remove_above(&dirs, zxid));
-        let mut cut_and_rebuild = || -> Result<(), Box<dyn std::error::Error>> {
+        let mut truncate_and_rebuild = || -> Result<(), Box<dyn std::error::Error>> {
             replay::truncate(&dirs, zxid)?;
             store.state.truncate_pending(zxid);
             if store.state.last_applied() > zxid {
@@ -240,7 +228,7 @@ impl<L: PeerLinks> Peers<L> {
             }
             Ok(())
         };
-        if let Err(error) = cut_and_rebuild() {
+        if let Err(error) = truncate_and_rebuild() {
             log::error!(
                 "This server is recovering: its log cannot be truncated, so it fetches the leader's snapshot, which needs no action. \
                  Check this disk. The error was: {error}"
@@ -254,7 +242,8 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     fn reopen_log<F: LogDisk>(&mut self, log: &mut LogWriter<F>, last: Zxid) {
-        self.latency.forget_appended();
+        // The records that were not durable will never be acknowledged.
+        self.latency.appended.clear();
         log.reopen(self.options.log.clone(), last, self.doorbell.wake_fd());
     }
 
@@ -267,14 +256,15 @@ impl<L: PeerLinks> Peers<L> {
     ) {
         let Owners { context, store, .. } = owners;
         let Some(reader) = self.links.take_snapshot_reader(link) else {
-            // Its event Down is on the way.
+            // The link's Down event will follow.
             return log::info!(
                 "the link to the leader, {}, went down before its snapshot began",
                 name_of(&self.links, link)
             );
         };
         log::info!("receiving a snapshot at {zxid} from {}", name_of(&self.links, link));
-        let reports = self.receiver.begin(link, zxid);
+        self.receiver.transfer = Some(Transfer { link, zxid, begun: Instant::now() });
+        let reports = self.receiver.reports.0.clone();
         let (dirs, config) = (context.options.dirs.clone(), self.options.tree.clone());
         let space = space_for_second_tree(context, &store.state);
         let bytes_max = installed_bytes_max(context, &store.replication);
@@ -295,14 +285,14 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    /// Deals with a snapshot that was read to its end, if there is one.
+    /// Installs or rejects a snapshot that is completely received, if there is one.
     pub(in crate::pipeline) fn finish_transfer<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
         role: &ServingRole,
     ) -> Option<ReceivedSnapshot> {
-        let (Report { link, outcome }, transfer) = self.receiver.poll()?;
-        let Some(transfer) = transfer else {
+        let Report { link, outcome } = self.receiver.reports.1.try_recv().ok()?;
+        let Some(transfer) = self.receiver.transfer.take_if(|transfer| transfer.link == link) else {
             log::info!("dropping a snapshot that was received: the link to its leader is gone");
             return Some(ReceivedSnapshot::Dropped);
         };
@@ -341,7 +331,8 @@ impl<L: PeerLinks> Peers<L> {
         }))
     }
 
-    /// `None` if the snapshot fails the divergence rule. Else the zxid after which this server's transactions are worth a copy.
+    /// Checks the snapshot against the [divergence](super::divergence) rule, and returns `None` if it fails.
+    /// Otherwise returns the zxid after which this server's own transactions must be saved in a copy.
     fn examine(
         &mut self,
         store: &ReplicatedStore,
@@ -365,6 +356,7 @@ impl<L: PeerLinks> Peers<L> {
         Ok(Some(if drops_writes { committed.min(zxid) } else { zxid }))
     }
 
+    /// Replaces the files and the tree by the snapshot. Transactions after `kept` are saved in a copy.
     fn install<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
@@ -396,7 +388,8 @@ impl<L: PeerLinks> Peers<L> {
         save_above(context, log, node, kept, self.options.log.force_sync);
         self.divergence.clear(context);
         if node.data().health().condition.is_recovering() || replay::truncate(&dirs, zxid).is_err() {
-            // Damaged logs cannot be cut, so all go. A crash before the snapshot has its name leaves a recovering member.
+            // Damaged logs cannot be truncated, so all are removed. The stored health ensures that a crash
+            // before the snapshot's rename leaves a recovering member.
             let lost = Health::new(Condition::Lost, last);
             or_end("this member's state cannot be stored", self.health.store(context, lost));
             or_end("the log cannot be removed", replay::truncate(&dirs, Zxid(i64::MIN)));
@@ -414,7 +407,7 @@ impl<L: PeerLinks> Peers<L> {
         self.history.replace(zxid);
         replace_tree(&mut store.state, &mut clients.fanout, tree);
         self.reopen_log(log, zxid);
-        store.state.snapshots.adopted(zxid, bytes);
+        store.state.snapshots.note_installed(zxid, bytes);
         log::info!(
             "installed the leader's snapshot: {} znodes at {zxid}, {bytes} bytes, in {} ms",
             store.state.tree().node_count(),

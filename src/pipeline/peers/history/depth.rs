@@ -13,7 +13,7 @@ const MARK_BYTES: u64 = 256 << 10;
 /// The marks cover 16 GiB of log. A longer DIFF costs more than any snapshot that fits in memory.
 const MARKS_MAX: usize = 65_536;
 
-/// A stretch of history that is sent whatever the snapshot's size.
+/// A DIFF of up to this size is sent whatever the snapshot's size.
 const ALWAYS_BYTES: u64 = 1 << 20;
 
 /// Marks along the log, oldest first: a zxid, and the bytes appended up to it.
@@ -36,7 +36,7 @@ impl LogDepth {
         this
     }
 
-    /// A record is appended.
+    /// Counts appended records that end at `zxid`.
     pub(super) fn append(&mut self, zxid: Zxid, bytes: usize) {
         self.bytes += bytes as u64;
         if self.marks.back().is_none_or(|(_, marked)| self.bytes - marked >= MARK_BYTES) {
@@ -47,19 +47,19 @@ impl LogDepth {
         }
     }
 
-    /// The log ends at `zxid` from now on.
+    /// Records that the log was truncated after `zxid`.
     pub(super) fn truncate(&mut self, zxid: Zxid) {
         while self.marks.pop_back_if(|(marked, _)| *marked > zxid).is_some() {}
         self.bytes = self.marks.back().map_or(0, |(_, bytes)| *bytes);
     }
 
-    /// The log was replaced by a snapshot of `zxid`.
+    /// Records that a snapshot of `zxid` has replaced the log.
     pub(super) fn replace(&mut self, zxid: Zxid) {
         *self = Self { marks: VecDeque::from([(zxid, 0)]), bytes: 0 };
     }
 
-    /// Records above this one are cheaper than a snapshot of `snapshot_bytes`, 0 if there is none yet. A negative `factor`
-    /// never sends from the files.
+    /// The zxid after which a DIFF is cheaper than a snapshot of `snapshot_bytes`. That size is 0 if there is
+    /// no snapshot yet. With a negative `factor`, no DIFF is read from the files.
     pub(super) fn cheap_from(&self, snapshot_bytes: u64, factor: f64) -> Zxid {
         if factor < 0.0 {
             return Zxid(i64::MAX);
@@ -70,9 +70,9 @@ impl LogDepth {
         self.within(((snapshot_bytes as f64 * factor) as u64).max(ALWAYS_BYTES))
     }
 
-    /// The records above this one take at most `most` bytes.
-    pub(super) fn within(&self, most: u64) -> Zxid {
-        let first = self.marks.partition_point(|(_, bytes)| self.bytes - bytes > most);
+    /// The oldest marked zxid after which the log has at most `bytes_max` bytes.
+    pub(super) fn within(&self, bytes_max: u64) -> Zxid {
+        let first = self.marks.partition_point(|(_, bytes)| self.bytes - bytes > bytes_max);
         self.marks.get(first).map_or(Zxid(i64::MAX), |(zxid, _)| *zxid)
     }
 }

@@ -1,7 +1,7 @@
 //! The divergence rule. A member never follows a leader whose history contradicts what the member knows to be committed, and
 //! records on disk that it met one. From then on it joins only a leader whose snapshot proves that it has the member's newest write.
 //!
-//! `zab` applies the rule to zxids. Here it is applied to snapshots, and the record is kept.
+//! `zab` applies the rule to zxids. This file applies it to snapshots, and maintains the file `diverged`.
 
 use crate::pipeline::{
     context::TurnContext, options::LogDisk, owners::Owners, replication::Replication, store::ReplicatedStore,
@@ -38,7 +38,7 @@ pub(in crate::pipeline) struct Divergence {
 /// A leader's snapshot, as it is compared with this server's tree.
 pub(super) enum Candidate<'a> {
     Loaded(&'a Tree),
-    /// The memory limit has no space for two trees.
+    /// An index of the snapshot's file, if the memory limit has no space for two trees.
     Indexed(SnapshotIndex<'a>),
 }
 
@@ -50,8 +50,9 @@ impl Candidate<'_> {
         }
     }
 
-    /// Whether transactions exist between two neighbours of this server's log whose zxids are not consecutive. Zxids do not show
-    /// where an epoch ended, so there the snapshot must contain such a transaction.
+    /// Whether this server's log has missed transactions between its consecutive records `before` and
+    /// `after`. Within an epoch the zxids prove that. They do not show where an epoch ended, so at the start
+    /// of an epoch the snapshot must contain such a transaction.
     fn proves_gap(&self, before: Zxid, after: Zxid) -> bool {
         after.counter() > 1
             || match self {
@@ -77,7 +78,7 @@ fn objection(own: &Tree, snapshot: &Candidate<'_>, committed: Zxid, has_diverged
 }
 
 impl Divergence {
-    /// At the start of a member.
+    /// Reads the record of a divergence, at the start of a member.
     pub(in crate::pipeline) fn restore(&mut self, context: &TurnContext, replication: &mut Replication) {
         if diverged::exists(&context.options.dirs.snapshots) {
             log::warn!(
@@ -121,7 +122,7 @@ impl Divergence {
         self.rejected = Some((zxid, Objection::OtherTransaction(zxid)));
     }
 
-    /// The ensemble has this server's history: it leads, or has accepted a snapshot.
+    /// Removes the record, because this server leads or has accepted a leader's history.
     pub(in crate::pipeline::peers) fn clear(&mut self, context: &TurnContext) {
         if !std::mem::take(&mut self.is_recorded) {
             return;
@@ -152,7 +153,7 @@ impl Divergence {
             ),
         };
         let dirs = &owners.context.options.dirs;
-        // Logs without the snapshot before them are none to start from.
+        // The logs must be moved too, because a server cannot start from them without their snapshot.
         let logs = if dirs.is_one() { String::new() } else { format!(" and {}", dirs.logs.display()) };
         let text = format!(
             "not following server {leader}: {reason}. This server keeps its data, serves no clients and retries now and then. \

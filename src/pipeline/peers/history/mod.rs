@@ -2,8 +2,12 @@
 //! [`divergence`] refuses a conflicting history.
 //!
 //! [`window`] caches the newest records, [`depth`] measures the size of a DIFF, [`pace`] limits its rate, and
-//! [`sources`] encodes it on a helper thread. [`spool`] frees the writes from a slow link, and
-//! [`proof`] stores the committed zxid.
+//! [`sources`] encodes it on a helper thread. [`spool`] buffers a snapshot for a slow link, and [`proof`]
+//! stores the committed zxid.
+//!
+//! A long DIFF is sent in several **stretches**, until the learner is near enough for live proposals. The
+//! **joint** is the last transaction that both servers share. A zkfast learner gets its timestamp, and so
+//! detects a different transaction under the same zxid.
 
 pub(super) mod catch_up;
 mod depth;
@@ -49,27 +53,27 @@ use zkfast_storage::{
 use zkfast_wire::{Packet, TxnHeader, Zxid, extension::PeerExtension, quorum::Proposals};
 use zkfast_zab::{Event, LinkId};
 
-/// Newest records of a long stretch that are sent from memory, and more of them where the disk is slower than the others'.
+/// The number of newest records in a long stretch that are sent from memory. Records that are not durable yet
+/// are sent from memory too.
 pub(super) const FROM_MEMORY_MAX: usize = 32_768;
 
-/// A learner that lacks so few bytes gets live traffic, however slow its link is.
+/// A learner that lacks at most this many bytes gets live proposals, however slow its link is.
 const NEAR_BYTES: u64 = 1 << 20;
 
-/// The writes of so many milliseconds are a short delay for the live traffic behind them.
+/// If its last stretch took less time than this, a learner may lack more: the next one will be quick too.
 const NEAR_MS: u64 = 1000;
 
-/// The end of the log, as other servers may need it.
+/// The recent log, from which learners are synchronized.
 #[derive(Debug)]
 pub(in crate::pipeline) struct History {
     purge_mark: Arc<PurgeMark>,
-    /// `snapshotSizeFactor`.
     snapshot_size_factor: f64,
     window: Window,
     depth: LogDepth,
     appended: Appended,
     /// The zxid above which a DIFF is cheaper than a SNAP, as last passed to `zab`.
     cheap_from: Zxid,
-    /// Proposals before which a leader left out zxids (row Q50).
+    /// The number of proposals before which a leader has skipped zxids (row Q50).
     gaps: u64,
     /// The purge position, as last passed to `zab`.
     purged: Zxid,
@@ -80,7 +84,7 @@ pub(in crate::pipeline) struct History {
     unreadable: Arc<AtomicI64>,
     /// The zxid and timestamp of the last transaction before the start.
     recovered: Option<(Zxid, i64)>,
-    /// The link whose DIFF has just begun, if its learner checks the [`joint`].
+    /// The link of a zkfast learner whose DIFF has just begun, and which needs the joint.
     joining: Option<LinkId>,
 }
 
@@ -104,7 +108,7 @@ impl History {
         }
     }
 
-    /// A zkfast learner was sent DIFF. If no records follow, the histories join at `end`.
+    /// Follows the packet DIFF to a zkfast learner. If no records follow, `end` is the joint.
     pub(super) fn begin_diff(&mut self, links: &mut impl PeerLinks, link: LinkId, end: Zxid) {
         self.joining = Some(link);
         self.send_joint(links, link, end);
@@ -117,7 +121,7 @@ impl History {
             .is_some()
     }
 
-    /// Records are on their way into the log.
+    /// Adds records that are appended to the log.
     pub(super) fn append(&mut self, batch: Proposals) {
         self.note_gap_before(batch.first());
         self.depth.append(batch.last(), batch.record_bytes());
@@ -125,7 +129,7 @@ impl History {
         self.window.push(batch);
     }
 
-    /// Logs zxids that the leader left out, as Apache's follower does; often, if there are many, but not each time.
+    /// Logs skipped zxids, as Apache's follower does, whenever the count of gaps reaches a power of two.
     fn note_gap_before(&mut self, zxid: Zxid) {
         let Some(expected) = self.window.gap_before(zxid) else { return };
         self.gaps += 1;
@@ -146,31 +150,31 @@ impl History {
         self.window.range(Zxid(zxid.0 - 1), zxid).next().and_then(|(_, record)| TxnHeader::time_of(&record))
     }
 
-    /// The learner on this link is gone, or has been queued all its history.
+    /// Allows purging the logs of a learner that has disconnected, or whose whole history is queued.
     pub(super) fn release_log(&mut self, link: LinkId) {
         self.holds.remove(&link);
     }
 
-    /// The log was truncated after `zxid`.
+    /// Records that the log was truncated after `zxid`.
     fn truncate(&mut self, zxid: Zxid) {
         self.recovered.take_if(|(last, _)| *last > zxid);
         self.window.truncate(zxid);
         self.depth.truncate(zxid);
     }
 
-    /// The log was replaced by a snapshot of `zxid`.
+    /// Records that a snapshot of `zxid` has replaced the log.
     fn replace(&mut self, zxid: Zxid) {
         self.recovered = None;
         self.window.replace(zxid);
         self.depth.replace(zxid);
     }
 
-    /// Forgets the oldest of the records that are kept for others, as far as they are durable and applied: through `safe`.
+    /// Trims the cache to `bytes_max`. Only records up to `safe`, which are durable and applied, are dropped.
     pub(in crate::pipeline) fn trim(&mut self, safe: Zxid, bytes_max: usize) {
         self.window.trim(safe, bytes_max);
     }
 
-    /// Above which record it is cheaper to send records than a snapshot of so many bytes, if that has changed.
+    /// The zxid after which a DIFF is cheaper than a snapshot of this size, if that zxid has changed.
     pub(in crate::pipeline) fn newly_cheap_from(&mut self, snapshot_bytes: u64) -> Option<Zxid> {
         let floor = self.depth.cheap_from(snapshot_bytes, self.snapshot_size_factor);
         (std::mem::replace(&mut self.cheap_from, floor) != floor).then_some(floor)
@@ -216,20 +220,20 @@ impl History {
         let reads_joint = self.joining.take() == Some(link) && !self.send_joint(links, link, after);
         let hold = self.purge_mark.hold(after);
         if through == committed {
-            // More may follow. Proposals that are not committed are the last stretch.
+            // Keep the logs for another stretch. Only the last stretch has uncommitted proposals.
             self.holds.insert(link, (hold.clone(), context.now_ms));
         }
         let window = &self.window;
         let is_in_memory = after >= window.base;
-        let few = is_in_memory && {
-            // Looks no further than it must: the window may hold a hundred thousand records.
+        let fits_one_piece = is_in_memory && {
+            // Stops at the first record beyond the limit: the window may hold 100,000 records.
             let mut bytes = window.range(after, through).scan(0, |sum, (_, record)| {
                 *sum += record.len();
                 Some(*sum)
             });
             bytes.all(|bytes| bytes <= limits::STREAM_PIECE_BYTES)
         };
-        if few {
+        if fits_one_piece {
             for (zxid, record) in window.range(after, through) {
                 links.send_proposal(link, zxid, &record);
                 if zxid <= committed {
@@ -241,7 +245,7 @@ impl History {
         }
         log::info!("sending the records above {after} through {through} to {}", name_of(links, link));
         let dirs = context.options.dirs.clone();
-        // Only the newest are taken from memory: the thread reads the others, and the pinned one has clients to serve.
+        // The helper thread reads the older records from the files, so that the pipeline copies few.
         let files_end = window.before_last(FROM_MEMORY_MAX, through).min(log.durable()).max(window.base);
         let records = Vec::from_iter(window.range(after.max(files_end), through));
         let files_end = files_end.min(through);
@@ -255,7 +259,7 @@ impl History {
             // The last stretch is still read after NEWLEADER was queued.
             let _ = &hold;
             if std::mem::take(&mut needs_files) {
-                // Here and not before: to list and open files is the thread's work.
+                // The files are opened here, on the helper thread, because that can block.
                 source.files = Some(LogReader::new(&dirs, after, files_end)?);
                 if let Some(time_ms) = reads_joint.then(|| logged_time(&dirs, after)).flatten() {
                     PeerExtension::Joint { zxid: after, time_ms }.packet().encode(out);
@@ -288,8 +292,8 @@ impl History {
         link: LinkId,
         zxid: Zxid,
     ) -> io::Result<()> {
-        let shown = state.last_applied();
-        assert!(shown == zxid, "the tree shows {shown}, not {zxid}");
+        let applied = state.last_applied();
+        assert!(applied == zxid, "the tree shows {applied}, not {zxid}");
         self.holds.insert(link, (self.purge_mark.hold(zxid), context.now_ms));
         let snapshot = state.snapshot();
         if !links.server_at(link).is_some_and(|server| votes(replication, server)) {

@@ -13,18 +13,18 @@ use std::{
 };
 use zkfast_config::limits;
 
-/// History is sent so many times as fast as new transactions come at least, or the learner would never catch up.
-const TIMES_LIVE: u64 = 4;
+/// The least ratio of the DIFF's rate to that of new transactions. A slower DIFF might never catch up.
+const CATCH_UP_FACTOR: u64 = 4;
 
 /// Pacing stops after this time without a new transaction.
-const QUIET: Duration = Duration::from_millis(20);
+const WRITES_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Bytes of all transactions that this server has appended; written by the pipeline, read by the threads that send.
+/// The bytes of all appended transactions. The pipeline writes the sum, and the sending threads read it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Appended(Arc<AtomicU64>);
 
 impl Appended {
-    /// Adds a record. Only the pipeline does.
+    /// Only the pipeline calls this, so it needs no atomic addition.
     pub(super) fn add(&self, bytes: usize) {
         self.0.store(self.get() + bytes as u64, Ordering::Relaxed);
     }
@@ -34,14 +34,14 @@ impl Appended {
     }
 }
 
-/// One stretch of history on its way.
+/// The rate limit of one transfer.
 #[derive(Debug)]
 pub(super) struct Pace {
     /// The start of the current period of writes, and its byte counters.
     since: Instant,
     appended: u64,
     sent: u64,
-    /// The last sight of a new transaction.
+    /// The appended bytes at the last piece, and when they last grew.
     last_appended: u64,
     last_new: Option<Instant>,
 }
@@ -54,25 +54,25 @@ impl Pace {
     /// The size of the next piece. The pipeline sends one piece in a turn, so short ones would fall behind
     /// large writes.
     pub(super) fn piece_bytes(&self, appended: u64) -> usize {
-        let owed = (TIMES_LIVE * (appended - self.appended)).saturating_sub(self.sent);
-        (owed as usize).clamp(limits::HISTORY_PIECE_BYTES, limits::STREAM_PIECE_BYTES)
+        let due_bytes = (CATCH_UP_FACTOR * (appended - self.appended)).saturating_sub(self.sent);
+        (due_bytes as usize).clamp(limits::HISTORY_PIECE_BYTES, limits::STREAM_PIECE_BYTES)
     }
 
-    /// How long to wait after a piece of `bytes`, when `appended` bytes of transactions have been appended in all.
+    /// How long to wait after a piece of `bytes`. `appended` is the current value of [`Appended`].
     pub(super) fn pause(&mut self, bytes: usize, now: Instant, appended: u64) -> Duration {
-        let was_quiet = self.last_new.is_none_or(|last_new| now - last_new >= QUIET);
+        let had_no_writes = self.last_new.is_none_or(|last_new| now - last_new >= WRITES_TIMEOUT);
         if appended != self.last_appended {
             self.last_appended = appended;
             self.last_new = Some(now);
         }
-        if was_quiet {
+        if had_no_writes {
             (self.since, self.appended, self.sent) = (now, appended, 0);
             if self.last_new != Some(now) {
                 return Duration::ZERO;
             }
         }
         self.sent += bytes as u64;
-        if self.sent <= TIMES_LIVE * (appended - self.appended) {
+        if self.sent <= CATCH_UP_FACTOR * (appended - self.appended) {
             return Duration::ZERO;
         }
         let due_ns = u128::from(self.sent) * 1_000_000_000 / u128::from(limits::HISTORY_BYTES_PER_SECOND);

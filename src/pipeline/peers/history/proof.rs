@@ -1,5 +1,8 @@
-//! Stores the last committed zxid on disk: at each role change, every 5 s if it has advanced, and at shutdown. No
-//! request waits for the write, because an outdated value is still a valid lower bound.
+//! Stores the last committed zxid in the file `committedZxid`: the **proof** that a start uses to detect a
+//! shortened log.
+//!
+//! It is written at each role change, every 5 s if it has advanced, and at shutdown. No request waits for the
+//! write, because an outdated value is still a valid lower bound.
 
 use crate::{
     peers::PeerLinks,
@@ -29,6 +32,7 @@ const WRITE_EVERY_MS: u64 = 5000;
 pub(in crate::pipeline::peers) struct Proof {
     stored: Option<Zxid>,
     next_ms: u64,
+    /// Whether this server had no role at the last check.
     was_idle: bool,
     /// The last write on that thread has failed. It is repeated even if the zxid is the same.
     has_failed: Arc<AtomicBool>,
@@ -43,6 +47,7 @@ impl<L: PeerLinks> Peers<L> {
         let (context, proof) = (&owners.context, &mut self.proof);
         let committed = storable(&owners.store.replication, owners.log.durable());
         let now_ms = context.clock.now_ms();
+        // A role has begun or ended.
         if std::mem::replace(&mut proof.was_idle, !has_role) == has_role {
             proof.next_ms = 0;
         }
@@ -55,8 +60,9 @@ impl<L: PeerLinks> Peers<L> {
         let (directory, has_failed) = (context.options.dirs.snapshots.clone(), Arc::clone(&proof.has_failed));
         let write = move || {
             let written = proven::write(&directory, committed);
-            let failed_before = has_failed.swap(written.is_err(), Relaxed);
-            written.err().filter(|_| !failed_before).iter().for_each(|error| log_failure(&directory, error));
+            if let (false, Err(error)) = (has_failed.swap(written.is_err(), Relaxed), written) {
+                log_failure(&directory, &error);
+            }
         };
         match proof.worker.start(write) {
             Ok(writer) => (proof.writer, proof.stored) = (Some((writer, now_ms)), Some(committed)),
@@ -95,8 +101,9 @@ impl Proof {
     }
 }
 
-/// The zxid to store for a log that is durable through `durable`; 0 for none. A start takes a log that ends before it as damaged, and
-/// the stored zxid of a recovering member is the evidence of that.
+/// The zxid to store for a log that is durable through `durable`, or 0 if none may be stored. A start treats
+/// a log that ends before the stored zxid as damaged. A recovering member must keep its old value, which is
+/// the evidence of its loss.
 pub(in crate::pipeline) fn storable(replication: &Replication, durable: Zxid) -> Zxid {
     let node = replication.node();
     if node.data().health().condition.has_forgotten() {

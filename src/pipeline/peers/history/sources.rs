@@ -22,10 +22,7 @@ pub(super) struct HistorySource {
 }
 
 impl HistorySource {
-    /// Appends a piece of about `bytes`; true while there is more.
-    ///
-    /// # Errors
-    /// The files do not hold what they should: the link must be closed.
+    /// Appends a piece of about `bytes`, and returns whether more follows. Fails if the files lack a record.
     pub(super) fn next_piece(&mut self, bytes: usize, out: &mut Vec<u8>) -> Result<bool, HistoryError> {
         let end = out.len() + bytes;
         while out.len() < end {
@@ -70,7 +67,7 @@ impl SnapshotSource {
         self.snapshot.is_hurried()
     }
 
-    /// Appends the next piece; true while there is more.
+    /// Appends the next piece, and returns whether more follows.
     pub(super) fn next_piece(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
         if !std::mem::replace(&mut self.is_begun, true) {
             Packet::Snap { zxid: self.snapshot.zxid() }.encode(out);

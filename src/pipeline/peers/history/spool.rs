@@ -44,7 +44,7 @@ impl Spool {
         Self { file: None, read_bytes: 0, written_bytes: 0, unwritten: None, source: Some(source) }
     }
 
-    /// As [`SnapshotSource::next_piece`].
+    /// Appends the next piece for the link, and returns whether more follows.
     pub(super) fn next_piece(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
         if let Some(file) = self.file.as_ref().filter(|_| self.read_bytes < self.written_bytes) {
             let start = out.len();
@@ -84,8 +84,8 @@ impl Spool {
     }
 }
 
-/// Waits until the snapshot is hurried, and then writes its rest into `directory`. Returns early if the
-/// transfer ends.
+/// Waits until the snapshot is *hurried*, which means that writes wait for it. Then writes its rest into
+/// `directory`. Returns early if the transfer ends.
 pub(super) fn write_when_hurried(spool: &Weak<Mutex<Spool>>, directory: &Path, tree_bytes: u64) {
     loop {
         match spool.upgrade().and_then(|spool| locked(&spool).source.as_ref().map(SnapshotSource::is_hurried))
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
     use crate::pipeline::tests::fixture::{author, write_record, zxid};
 
-    /// Danger: writes wait for a link that takes nothing, or the learner gets other bytes from the file.
+    /// Danger: writes wait for a stalled link, or the learner gets other bytes from the file.
     #[test]
     fn hurried_snapshot_ends_its_pin_and_keeps_its_bytes() {
         let (mut tree, directory) = (author(), tempfile::tempdir().unwrap());

@@ -10,7 +10,7 @@ use zkfast_wire::{Zxid, quorum::Proposals};
 pub(super) struct Window {
     batches: VecDeque<Proposals>,
     bytes: usize,
-    /// The last record that is not here any more.
+    /// The newest record that is no longer cached.
     pub(super) base: Zxid,
 }
 
@@ -24,7 +24,7 @@ impl Window {
         Self { batches: VecDeque::new(), bytes: 0, base }
     }
 
-    /// The last record, in the log or on its way there.
+    /// The last appended record.
     fn last(&self) -> Zxid {
         self.batches.back().map_or(self.base, Proposals::last)
     }
@@ -61,7 +61,7 @@ impl Window {
         self.base = self.base.min(zxid);
     }
 
-    /// The history was replaced by a snapshot of `zxid`.
+    /// Empties the window, because a snapshot of `zxid` has replaced the history.
     pub(super) fn replace(&mut self, zxid: Zxid) {
         *self = Self::new(zxid);
     }
@@ -69,7 +69,7 @@ impl Window {
     /// The records above `after` and not above `through`, oldest first.
     ///
     /// # Panics
-    /// If some of them are not here any more.
+    /// If some of them are no longer cached.
     pub(super) fn range(&self, after: Zxid, through: Zxid) -> impl Iterator<Item = (Zxid, Bytes)> {
         assert!(
             after >= self.base,
@@ -145,7 +145,7 @@ mod tests {
         assert_eq!(zxids(&window, z(2, 2), z(9, 9)), [z(2, 3), z(2, 4)]);
     }
 
-    /// Danger: a record leaves memory before its file can be read, and a learner is sent a hole.
+    /// Danger: a record leaves memory before its file can be read, and a learner gets a DIFF with a gap.
     #[test]
     fn trim_keeps_unflushed_records() {
         let mut window = window();

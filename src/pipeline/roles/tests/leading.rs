@@ -30,7 +30,7 @@ fn learner_touches_keep_sessions_alive() {
     for session in [idle, closing, moved] {
         fixture.make_session(session, TIMEOUT_MS);
     }
-    fixture.pipeline.owners.clients.sessions.closing(closing);
+    fixture.pipeline.owners.clients.sessions.begin_close(closing);
     let mut data = BytesMut::new();
     for session in [unknown, idle, closing, moved] {
         put_touch(session, TIMEOUT_MS, &mut data);
@@ -59,7 +59,7 @@ fn closing_session_cannot_be_resumed() {
     for session in [alive, closing] {
         fixture.make_session(session, 4000);
     }
-    fixture.pipeline.owners.clients.sessions.closing(closing);
+    fixture.pipeline.owners.clients.sessions.begin_close(closing);
     let link = LinkId(1);
     for (role, session, valid) in [
         (ServingRole::standalone(), alive, true),
@@ -94,7 +94,7 @@ fn old_connection_closes_on_first_touch_after_move() {
     let deliveries = fixture.take_deliveries();
     let is_closed = |delivery: &Delivery| matches!(delivery, Delivery::Close { connection: closed, reason: CloseReason::SessionMoved } if *closed == connection);
     assert!(deliveries.len() == 1 && is_closed(&deliveries[0]), "{deliveries:?}");
-    fixture.pipeline.owners.clients.sessions.closing(session);
+    fixture.pipeline.owners.clients.sessions.begin_close(session);
     fixture.pipeline.submit(0, Submission::Touch(vec![touch(moved_ms + 2)]));
     assert!(fixture.take_deliveries().is_empty(), "its end is on its way, and is to be answered");
 }
@@ -120,7 +120,7 @@ fn live_session_has_one_owner_and_closed_session_has_none() {
     role.learners.own(starting, first);
     assert!(role.with(owners).may_write(starting, first) && !role.with(owners).may_write(starting, second));
     for session in [alive, starting] {
-        role.learners.closed(session);
+        role.learners.forget_session(session);
     }
     assert_eq!(role.learners.owners(), 0);
 }
@@ -253,7 +253,7 @@ fn longer_timeout_is_not_logged_for_closing_session() {
             Replication::new(Node::alone(owners.store.state.last_applied()), Vec::new());
         assert!(role.with(owners).revalidate(LINK, SESSION, 2 * TIMEOUT_MS));
         if is_closing {
-            owners.clients.sessions.closing(SESSION);
+            owners.clients.sessions.begin_close(SESSION);
         }
         assert!(role.order_next_forwarded(owners).is_some());
         assert_eq!(owners.store.state.pending_count(), usize::from(!is_closing));

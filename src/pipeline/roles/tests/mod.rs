@@ -176,7 +176,7 @@ fn pending_requests_are_dropped_when_role_ends() {
         "no client waits for the write"
     );
     assert!(pipeline.owners.clients.sessions.connection(SessionId(8)).is_none());
-    assert!(pipeline.owners.clients.fanout.awaits_quiet(0), "the core may not have heard of it yet");
+    assert!(pipeline.owners.clients.fanout.awaits_stop_ack(0), "the core may not have heard of it yet");
     let deliveries = fixture.take_deliveries();
     assert!(matches!(&deliveries[..], [Delivery::StopServing]), "{deliveries:?}");
 }

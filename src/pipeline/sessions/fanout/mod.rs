@@ -1,7 +1,9 @@
 //! The lanes to and from the client cores. Every core gets each batch of committed transactions, and its own answers
 //! in between.
 //!
-//! Each core receives its deliveries in order. [`port`] handles stalled cores.
+//! A batch has one **step** for each transaction: its changes, and the answer to its client. Each core
+//! receives its deliveries in order. Deliveries that do not fit into a lane wait in that core's **overflow**.
+//! [`port`] handles stalled cores.
 
 mod port;
 #[cfg(test)]
@@ -26,8 +28,7 @@ use zkfast_wire::Zxid;
 /// Memory that is kept for a core that lags or is stalled, without a memory limit; bytes.
 pub(in crate::pipeline) const KEPT_BYTES: u64 = MemoryBudget::UNLIMITED.old_version_bytes() as u64;
 
-/// Sent batches whose memory waits for being used again. A core that lags by more than this many batches costs some
-/// allocations.
+/// The number of sent batches whose memory is kept for reuse. If a core lags by more, new ones are allocated.
 const BATCHES_KEPT: usize = 16;
 
 /// The interval between checks of the cores' progress.
@@ -37,18 +38,18 @@ const CHECK_MS: u64 = 100;
 /// pause of the whole process.
 const CHECK_MS_MAX: u64 = CHECK_MS + 50;
 
-/// Owns the pipeline's ends of all lanes.
+/// Owns the pipeline's ends of all lanes, and the batch that is being built.
 #[derive(Default)]
 pub(in crate::pipeline) struct Fanout {
     cores: Vec<CorePort>,
     /// Steps of the batch that is being built.
     steps: Vec<Step>,
-    /// Batches that were sent, oldest first: their memory is used again when the cores are through with them.
+    /// The sent batches, oldest first. Their memory is reused when all cores have dropped them.
     sent: VecDeque<Arc<CommitBatch>>,
     /// The last check of whether all cores run: milliseconds of the server's clock, and applied bytes.
     checked_at: (u64, u64),
     /// Memory that is kept for a core that lags or is stalled, bytes.
-    kept_bytes_max: u64,
+    pub(in crate::pipeline) kept_bytes_max: u64,
     /// A core lags by `kept_bytes_max`, so no more transactions are taken.
     pub(in crate::pipeline) is_lagging: bool,
     /// The pipeline waits for a stalled core, which may be reading old versions.
@@ -62,10 +63,6 @@ impl Fanout {
     pub(in crate::pipeline) fn new(lanes: Vec<PipelineLanes>, view: Zxid) -> Self {
         let cores = lanes.into_iter().map(CorePort::new).collect();
         Self { cores, kept_bytes_max: KEPT_BYTES, idle_view: view, ..Self::default() }
-    }
-
-    pub(in crate::pipeline) const fn keep_at_most(&mut self, bytes: u64) {
-        self.kept_bytes_max = bytes;
     }
 
     pub(in crate::pipeline) fn core_count(&self) -> usize {
@@ -103,7 +100,8 @@ impl Fanout {
         self.cores[core].lanes.touches.is_whole()
     }
 
-    /// Wakes a core that has kept touches back, unless it has sent none for `limit_ms`; whether it did.
+    /// Wakes a core whose touches did not fit, unless it has sent none for `limit_ms`. Returns whether it
+    /// did.
     pub(in crate::pipeline) fn request_touches(&mut self, core: usize, now_ms: u64, limit_ms: u64) -> bool {
         let core = &mut self.cores[core];
         let is_in_time = now_ms < core.touched_ms + limit_ms;
@@ -111,19 +109,19 @@ impl Fanout {
         is_in_time
     }
 
-    /// Whether this core's requests are of a role that has ended.
-    pub(in crate::pipeline) fn awaits_quiet(&self, core: usize) -> bool {
-        self.cores[core].awaits_quiet
+    /// Whether the core has yet to confirm the end of the previous role. Its requests are dropped until then.
+    pub(in crate::pipeline) fn awaits_stop_ack(&self, core: usize) -> bool {
+        self.cores[core].awaits_stop_ack
     }
 
-    /// A core has closed its connections. If it was evicted since, that is no answer to the eviction.
-    pub(in crate::pipeline) fn note_quiet(&mut self, core: usize) {
-        self.cores[core].awaits_quiet = self.cores[core].is_evicted();
+    /// Records that a core has closed its connections. A core that was evicted meanwhile must confirm again.
+    pub(in crate::pipeline) fn note_stop_ack(&mut self, core: usize) {
+        self.cores[core].awaits_stop_ack = self.cores[core].is_evicted();
     }
 
     // To one core
 
-    /// Sends a connection's core something that its client waits for.
+    /// Sends a delivery to a connection's core, and wakes that core.
     pub(in crate::pipeline) fn send(&mut self, connection: ConnectionId, delivery: Delivery) {
         self.send_to_core(connection.core.into(), delivery);
     }
@@ -145,15 +143,15 @@ impl Fanout {
         }
     }
 
-    /// Has all connections closed. Until a core has confirmed that, its requests are dropped.
+    /// Tells every core to close its connections. Until a core has confirmed that, its requests are dropped.
     pub(in crate::pipeline) fn stop_serving(&mut self) {
         for core in &mut self.cores {
-            core.awaits_quiet = !Mutation::FormerRoleObeyed.is_on();
+            core.awaits_stop_ack = !Mutation::FormerRoleObeyed.is_on();
             core.push_and_wake(Delivery::StopServing);
         }
     }
 
-    /// The cores' readers are at `view`, or get new ones that are.
+    /// Records the view of the cores' current or next readers.
     pub(in crate::pipeline) const fn note_view(&mut self, view: Zxid) {
         self.idle_view = view;
     }
@@ -182,11 +180,10 @@ impl Fanout {
         }
     }
 
+    /// Returns the complete rows of a command to the connection or thread that has requested them.
     pub(in crate::pipeline) fn return_gathered(&mut self, gather: Arc<Gather>) {
         match gather.inquirer() {
-            Inquirer::Connection(connection) => {
-                self.send_to_core(connection.core.into(), Delivery::Gathered(gather))
-            }
+            Inquirer::Connection(connection) => self.send(*connection, Delivery::Gathered(gather)),
             Inquirer::Thread(wake) => wake(),
         }
     }
@@ -216,7 +213,7 @@ impl Fanout {
         if let Some(reply_to) = reply_to {
             self.cores[usize::from(reply_to.connection.core)].must_wake = true;
         }
-        // Unlike `push`, this makes it where it will lie.
+        // Unlike `push`, this builds the step in place.
         self.steps.resize_with(self.steps.len() + 1, || Step {
             zxid,
             changes: Changes::new(),
@@ -241,13 +238,14 @@ impl Fanout {
         let batch = Arc::new(CommitBatch { steps: std::mem::take(&mut self.steps) });
         self.steps = self.recycled_steps();
         self.sent.push_back(Arc::clone(&batch));
-        // This thread may lose its CPU between two lanes, while the first core's clients are answered.
+        // Mark the other lanes as incomplete first, so that their cores take no requests. This thread may be
+        // preempted between two pushes, while the first core's clients already see the batch.
         self.cores.iter().skip(1).for_each(|core| core.lanes.deliveries.owe());
         for core in &mut self.cores {
             core.push(Delivery::Batch(Arc::clone(&batch)));
         }
-        // The masks are read after the pushes: a core that set its mask too late to be woken finds the batch
-        // in its lane before it sleeps.
+        // The cores' watch masks are read after the pushes. A core that sets its mask too late to be woken
+        // finds the batch in its lane before it sleeps.
         let bit = |index: usize| 1_u64 << index.min(63);
         let woken = self.cores.iter().enumerate().filter(|(_, core)| core.must_wake);
         let woken = woken.fold(0, |woken, (index, _)| woken | bit(index));
@@ -258,8 +256,8 @@ impl Fanout {
         }
     }
 
-    /// Memory of a batch that every core is through with. To make a new one for each batch, freed by another core, had
-    /// the pipeline fault in fresh pages all the time: a seventh of its time under load.
+    /// Reuses the memory of a batch that all cores have dropped. New batches, freed by other cores, would
+    /// cause constant page faults: 1/7 of the pipeline's time under load.
     fn recycled_steps(&mut self) -> Vec<Step> {
         while self.sent.len() > BATCHES_KEPT {
             self.sent.pop_front();
@@ -294,7 +292,7 @@ impl Fanout {
         self.cores.iter_mut().for_each(|core| core.lanes.deliveries.ring());
     }
 
-    // Cores that do not keep up
+    // Cores that lag or stall
 
     /// Deliveries that wait because a lane is full.
     pub(in crate::pipeline) fn overflow_count(&self) -> usize {
@@ -306,7 +304,7 @@ impl Fanout {
         self.cores.iter().any(CorePort::is_full)
     }
 
-    /// The pause for a core that is behind in either way.
+    /// The pause for a core that lags, in bytes or in deliveries.
     #[inline]
     pub(in crate::pipeline) fn pause(&self) -> Option<Pause> {
         let is_behind = self.is_lagging || self.has_overflow() && !Mutation::OverflowUnbounded.is_on();
@@ -318,26 +316,27 @@ impl Fanout {
         self.cores.iter().any(|core| core.overflow_count() > 0 && core.lanes.deliveries.room() > 0)
     }
 
-    /// Once a turn: moves overflow into the lanes, and evicts cores that do not run. Returns whether any delivery moved.
+    /// Moves overflow into the lanes, and evicts stalled cores, once a turn. Returns whether any delivery
+    /// moved.
     pub(in crate::pipeline) fn watch_cores(&mut self, tree: &Tree, applied_bytes: u64, now_ms: u64) -> bool {
         let (checked_ms, checked_bytes) = self.checked_at;
         let elapsed_ms = now_ms - checked_ms;
-        let checks = elapsed_ms >= CHECK_MS
+        let is_check_due = elapsed_ms >= CHECK_MS
             || applied_bytes - checked_bytes >= self.kept_bytes_max / CHECKS_PER_BUDGET;
-        if checks {
+        if is_check_due {
             self.checked_at = (now_ms, applied_bytes);
-            // Their steps hold records and changes, of any size.
+            // Free the steps of finished batches, whose records and changes can be large.
             self.sent.iter_mut().filter_map(Arc::get_mut).for_each(|batch| batch.steps.clear());
         }
-        if checks || self.is_lagging {
+        if is_check_due || self.is_lagging {
             let lags = self.cores.iter_mut().map(|core| core.lag_bytes(applied_bytes, self.kept_bytes_max));
             self.is_lagging = lags.max() >= Some(self.kept_bytes_max);
         }
-        let mut any = false;
+        let mut has_moved = false;
         for index in 0..self.cores.len() as u16 {
             let core = &mut self.cores[usize::from(index)];
-            any |= core.push_overflow();
-            if checks && !core.is_evicted() {
+            has_moved |= core.push_overflow();
+            if is_check_due && !core.is_evicted() {
                 core.watch_progress(index, elapsed_ms.min(CHECK_MS_MAX));
             }
             if core.is_evicted() {
@@ -345,7 +344,7 @@ impl Fanout {
                 {
                     self.set_awaited(index, is_awaited);
                 }
-            } else if checks && core.must_evict(applied_bytes, self.kept_bytes_max) {
+            } else if is_check_due && core.must_evict(applied_bytes, self.kept_bytes_max) {
                 for delivery in core.evict(index, tree, applied_bytes) {
                     if let Delivery::Gather(gather) = delivery
                         && gather.add(Rows::default())
@@ -355,7 +354,7 @@ impl Fanout {
                 }
             }
         }
-        any
+        has_moved
     }
 
     fn set_awaited(&mut self, index: u16, is_awaited: bool) {
@@ -372,7 +371,7 @@ impl Fanout {
         self.cores[core].is_evicted()
     }
 
-    /// An evicted core runs again, and has closed its connections. False if that is no news.
+    /// Reinstates an evicted core that runs again. Returns false if the core is not evicted.
     pub(in crate::pipeline) fn reinstate(&mut self, core: usize, applied_bytes: u64) -> bool {
         let was_evicted = self.cores[core].reinstate(applied_bytes);
         if was_evicted {

@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use zkfast_mutation::Mutation;
 use zkfast_tree::Tree;
 
-/// The longest pause of a core that disconnects nobody, even if writes must wait for it. It is below the usual `syncLimit`.
+/// The longest stall that never evicts a core, even if writes must wait. It is below the usual `syncLimit`.
 pub(super) const STALL_MS: u64 = 4000;
 
 /// A pause is logged from this length on.
@@ -26,9 +26,9 @@ pub(super) const OVERFLOW_LANES: usize = 16;
 #[derive(Debug)]
 pub(super) struct CorePort {
     pub(super) lanes: PipelineLanes,
-    /// Deliveries that did not fit into the lane. See [`Self::is_full`].
+    /// The deliveries that did not fit into the lane.
     overflow: VecDeque<Delivery>,
-    /// Deliveries that were pushed into the lane.
+    /// The number of deliveries that were pushed into the lane.
     pushed: u64,
     /// How many of them had been taken at the last check.
     taken: u64,
@@ -37,24 +37,23 @@ pub(super) struct CorePort {
     marks: VecDeque<(u64, u64)>,
     /// The applied bytes at the last mark that it has passed.
     passed_bytes: u64,
-    /// For how long it has taken nothing since it was woken for that, milliseconds.
+    /// For how long the core has taken no delivery although it was woken, in milliseconds.
     stalled_ms: Option<u64>,
-    /// When its lane of touches had something last, milliseconds of the server's clock.
+    /// When the core's last touches were taken, in milliseconds of the server's clock.
     pub(super) touched_ms: u64,
     /// Whether this turn pushed something that the core must see at once.
     pub(super) must_wake: bool,
     /// The core has not yet confirmed that it closed its connections. Until then its requests belong to the previous
     /// role.
-    pub(super) awaits_quiet: bool,
+    pub(super) awaits_stop_ack: bool,
     eviction: Option<Eviction>,
 }
 
-/// The state of an evicted core.
 #[derive(Clone, Copy, Debug)]
 struct Eviction {
-    /// Its lane holds the order to start over.
+    /// Whether `Delivery::StartOver` is in the core's lane.
     is_notified: bool,
-    /// Old versions are kept for it, since so many bytes of transactions were applied.
+    /// Set while old versions are kept for the core: the applied bytes at its eviction.
     keeps_since_bytes: Option<u64>,
 }
 
@@ -70,7 +69,7 @@ impl CorePort {
             stalled_ms: None,
             touched_ms: 0,
             must_wake: false,
-            awaits_quiet: false,
+            awaits_stop_ack: false,
             eviction: None,
         }
     }
@@ -85,7 +84,7 @@ impl CorePort {
         } else if let Err(delivery) = self.push_to_lane(delivery) {
             self.overflow.push_back(delivery);
         }
-        self.publish_debt();
+        self.publish_completeness();
     }
 
     /// Adds a delivery that a client waits for.
@@ -94,9 +93,9 @@ impl CorePort {
         self.must_wake = true;
     }
 
-    /// Marks a lane that lacks transactions which clients of other cores may have seen. Its core takes no request
-    /// meanwhile.
-    fn publish_debt(&self) {
+    /// Marks the lane as incomplete while it lacks transactions that clients of other cores may have seen.
+    /// Its core takes no request until the mark is cleared.
+    fn publish_completeness(&self) {
         if self.overflow.is_empty() && !self.is_evicted() {
             self.lanes.deliveries.pay();
         } else {
@@ -118,7 +117,8 @@ impl CorePort {
         self.overflow.len()
     }
 
-    /// Whether no submission should be taken. A core that runs must be able to catch up, because it takes no requests until then.
+    /// Whether writes must pause for the overflow. Any overflow counts for a running core, because that core
+    /// takes no requests until it has caught up. A stalled core may have [`OVERFLOW_LANES`].
     #[inline]
     pub(super) fn is_full(&self) -> bool {
         let lane = &self.lanes.deliveries;
@@ -131,7 +131,7 @@ impl CorePort {
         self.stalled_ms >= Some(STALL_MS)
     }
 
-    /// Moves the overflow into the lane as far as it fits now; whether any did.
+    /// Moves as much overflow into the lane as fits. Returns whether any delivery moved.
     pub(super) fn push_overflow(&mut self) -> bool {
         let mut moved = false;
         while let Some(delivery) = self.overflow.pop_front() {
@@ -143,23 +143,23 @@ impl CorePort {
             moved = true;
         }
         if moved {
-            self.publish_debt();
+            self.publish_completeness();
         }
         moved
     }
 
-    /// At a check: the memory of the transactions that wait in its lane, which is bounded in batches only. A core that sleeps
-    /// through a quarter of `bytes_max` is woken.
+    /// The memory of the transactions that the core has not taken yet. The lane bounds only their batches,
+    /// not their bytes. A sleeping core is woken at 1/4 of `bytes_max`.
     pub(super) fn lag_bytes(&mut self, applied_bytes: u64, bytes_max: u64) -> u64 {
         let taken = self.pushed - self.lanes.deliveries.len() as u64;
-        let made = if self.is_evicted() { taken } else { self.pushed + self.overflow.len() as u64 };
-        if made == taken {
+        let issued = if self.is_evicted() { taken } else { self.pushed + self.overflow.len() as u64 };
+        if issued == taken {
             self.marks.clear();
             self.passed_bytes = applied_bytes;
-        } else if self.marks.back().is_none_or(|(last, _)| *last < made) {
-            self.marks.push_back((made, applied_bytes));
+        } else if self.marks.back().is_none_or(|(last, _)| *last < issued) {
+            self.marks.push_back((issued, applied_bytes));
         }
-        while let Some((_, bytes)) = self.marks.pop_front_if(|(made, _)| *made <= taken) {
+        while let Some((_, bytes)) = self.marks.pop_front_if(|(issued, _)| *issued <= taken) {
             self.passed_bytes = bytes;
         }
         let lag_bytes = applied_bytes - self.passed_bytes;
@@ -167,8 +167,8 @@ impl CorePort {
         lag_bytes
     }
 
-    /// Measures a pause, at a check that is so much later than the last one. A core that has something to take, and may be asleep
-    /// because no client waits for that, is woken.
+    /// Measures a stall, `elapsed_ms` after the last check. A core that has made no progress is woken,
+    /// because it may merely sleep through deliveries for which no client waits.
     pub(super) fn watch_progress(&mut self, index: u16, elapsed_ms: u64) {
         let waiting = self.lanes.deliveries.len() as u64;
         let (taken, before_ms) = (self.pushed - waiting, self.stalled_ms.take());
@@ -184,11 +184,11 @@ impl CorePort {
         }
     }
 
-    /// Whether the core is stalled, and its memory is needed. After a role has ended it may hold a whole tree, and has no clients
-    /// to keep.
+    /// Whether the core is stalled, and its memory is needed. After a role has ended, the core may hold a
+    /// whole old tree, and has no clients to lose.
     pub(super) fn must_evict(&self, applied_bytes: u64, bytes_max: u64) -> bool {
         self.is_stalled()
-            && (self.is_full() || self.awaits_quiet || applied_bytes - self.passed_bytes >= bytes_max)
+            && (self.is_full() || self.awaits_stop_ack || applied_bytes - self.passed_bytes >= bytes_max)
             && !(Mutation::CoreAwaited.is_on() || Mutation::OverflowUnbounded.is_on())
     }
 
@@ -202,10 +202,10 @@ impl CorePort {
             // eviction notice afterwards.
             undelivered.extend(std::iter::from_fn(|| self.lanes.deliveries.take_back()));
         }
-        self.awaits_quiet = true;
+        self.awaits_stop_ack = true;
         self.eviction =
             Some(Eviction { is_notified: false, keeps_since_bytes: (!is_idle).then_some(applied_bytes) });
-        self.publish_debt();
+        self.publish_completeness();
         log::error!(
             "client core {index} has not run for {} ms, and {} MiB are kept for it: going on without it. Its clients have to \
              reconnect. Check that its thread gets a CPU (priorities, CPU sets, a debugger)",
@@ -215,7 +215,8 @@ impl CorePort {
         undelivered
     }
 
-    /// Once a turn, for an evicted core. `Some` once no more can be kept for it: whether the pipeline must wait for it.
+    /// Notifies an evicted core, and limits the old versions that are kept for it. Once they have reached the
+    /// limit, returns whether the pipeline must wait for the core. Called once a turn.
     pub(super) fn watch_evicted(
         &mut self,
         index: u16,
@@ -244,7 +245,7 @@ impl CorePort {
     pub(super) fn reinstate(&mut self, applied_bytes: u64) -> bool {
         let was_evicted = self.eviction.take().is_some();
         if was_evicted {
-            self.awaits_quiet = false;
+            self.awaits_stop_ack = false;
             (self.passed_bytes, self.stalled_ms) = (applied_bytes, None);
         }
         was_evicted

@@ -65,11 +65,11 @@ fn stalled_core_is_evicted_and_restarts() {
     assert!(bench.pass(STALL_MS), "it does not run");
     assert!(!bench.fanout.has_overflow());
     bench.send();
-    bench.fanout.note_quiet(0);
-    assert!(bench.fanout.awaits_quiet(0), "it said so before");
+    bench.fanout.note_stop_ack(0);
+    assert!(bench.fanout.awaits_stop_ack(0), "it said so before");
     assert!(matches!(&bench.take()[..], [Delivery::StartOver]));
     assert_eq!([(); 2].map(|()| bench.fanout.reinstate(0, 0)), [true, false]);
-    assert!(!bench.pass(CHECK_MS) && !bench.fanout.awaits_quiet(0));
+    assert!(!bench.pass(CHECK_MS) && !bench.fanout.awaits_stop_ack(0));
 }
 
 /// Danger: a paused core stops writes or loses its clients while memory is free, or it keeps memory that is needed.
@@ -135,7 +135,7 @@ fn lane_that_lacks_a_batch_is_marked() {
 fn a_core_that_lags_by_its_budget_pauses_writes() {
     const MIB: u64 = 1 << 20;
     let mut bench = Bench::new(1, 64);
-    bench.fanout.keep_at_most(16 * MIB);
+    bench.fanout.kept_bytes_max = 16 * MIB;
     for sent_mib in 1..=16 {
         bench.send();
         bench.turn(1, MIB);
