@@ -11,7 +11,9 @@ use crate::{
         fatal::{end_process, or_end},
         options::LogDisk,
         owners::Owners,
-        peers::{Departure, Interception, Peers, ReceivedSnapshot, back_off, free_tree, note_vote, publish_lease},
+        peers::{
+            Departure, Interception, Peers, ReceivedSnapshot, back_off, free_tree, note_vote, publish_lease,
+        },
         roles::ServingRole,
         sessions::served_clients::send_readers,
         store::{
@@ -73,7 +75,9 @@ impl<F: LogDisk> Pipeline<F> {
     fn deliver(&mut self, event: Event) {
         match &event {
             Event::Down { link } => self.forget_link(*link),
-            Event::Notification { from, notification } => note_vote(&self.owners.context, *from, notification),
+            Event::Notification { from, notification } => {
+                note_vote(&self.owners.context, *from, notification)
+            }
             _ => {}
         }
         self.owners.store.replication.deliver(&self.owners.context, event);

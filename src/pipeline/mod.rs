@@ -55,7 +55,7 @@ use std::sync::Arc;
 use store::{extremes::Extremes, file_watch::FileWatch, integrity::Integrity, reaper::Reaper};
 use turn::Schedule;
 pub use turn::Work;
-pub(crate) use turn::{WakeSource, SLEEP_MAX};
+pub(crate) use turn::{SLEEP_MAX, WakeSource};
 use zkfast_config::MemoryBudget;
 use zkfast_storage::LogDevice;
 use zkfast_tree::Tree;

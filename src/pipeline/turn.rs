@@ -336,8 +336,7 @@ impl<F: LogDisk> Pipeline<F> {
         files.needed_log.is_only_voter = owners.store.replication.node().ensemble().is_only_voter();
         files.poll(&mut owners.log, &mut owners.store.state, role.is_established(), now_ms);
         let node = owners.store.replication.node();
-        let committed =
-            owners.store.state.snapshots.newest().unwrap_or(Zxid::ZERO).max(node.data().proven());
+        let committed = owners.store.state.snapshots.newest().unwrap_or(Zxid::ZERO).max(node.data().proven());
         let settled = committed.min(owners.store.state.last_applied()).min(owners.log.durable());
         let floor = owners.log.files().deleted_through.min(settled);
         if node.data().history_floor().is_some_and(|known| known < floor) {

@@ -234,7 +234,9 @@ fn bind(cfg: &Config, wanted: &HttpAddress, service: &str, key: &str) -> Option<
     let opened = address
         .and_then(|address| address::listen(address, -1).map_err(|error| format!("{address}: {error}")));
     let log_failure = |reason: &String| match wanted.is_asked_for {
-        true => log::error!("no {service}, because {reason}. Clients are served without it; {key} names another port"),
+        true => log::error!(
+            "no {service}, because {reason}. Clients are served without it; {key} names another port"
+        ),
         false => log::info!(
             "no {service}, because {reason}; {key} names another port, admin.enableServer=false asks for none"
         ),

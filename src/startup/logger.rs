@@ -3,8 +3,9 @@
 //! A core must never block on a terminal or a pipe. Lines go into a bounded queue; when it is full they are dropped and counted.
 //! A thread that logs an error waits up to 1 s for the write, because the process may be about to exit.
 //!
-//! The format is Apache's: `2026-11-22 15:47:04,123 [myid:1] - INFO  [thread:module] - text` (row O120), or a JSON object each with
-//! `ZKFAST_LOG_FORMAT=json`. `logLevel` or `ZKFAST_LOG` sets the least level: error, warn, info (default), debug or trace.
+//! The format is Apache's: `2026-11-22 15:47:04,123 [myid:1] - INFO [thread:module] - text` (row O120), or
+//! JSON with `ZKFAST_LOG_FORMAT=json`. `logLevel` or `ZKFAST_LOG` sets the least level: error, warn, info
+//! (default), debug or trace.
 //!
 //! If standard error is a file, [`reopen`] opens its path again after a log rotation.
 //!
@@ -212,7 +213,8 @@ impl<W: Write> LineWriter<W> {
     fn write_summaries(&mut self, now: Instant, is_flushing: bool) {
         while let Some((level, summary)) = self.repeats.take_summary(now, is_flushing) {
             let message = format_args!("{summary}");
-            self.write(&format_line(SystemTime::now(), &self.my_id, self.format, &own_record(level, message)));
+            let line = format_line(SystemTime::now(), &self.my_id, self.format, &own_record(level, message));
+            self.write(&line);
         }
     }
 
@@ -338,7 +340,12 @@ mod tests {
     fn record_line(my_id: &str, target: &str, level: Level, format: LogFormat) -> String {
         let time = UNIX_EPOCH + Duration::from_millis(1_795_362_424_007);
         let build = |args| {
-            format_line(time, my_id, format, &Record::builder().args(args).target(target).level(level).build())
+            format_line(
+                time,
+                my_id,
+                format,
+                &Record::builder().args(args).target(target).level(level).build(),
+            )
         };
         build(format_args!("text with \"quotes\"\nand a second line"))
     }
@@ -355,7 +362,10 @@ mod tests {
     /// Danger: a name in a certificate or a login forges a log line, or breaks a log collector's parser.
     #[test]
     fn a_message_forges_no_line() {
-        assert_eq!(escape_message("CN=a\n2026-01-01 INFO\r\u{1b}[2J"), "CN=a\n\t2026-01-01 INFO\\r\\u{1b}[2J");
+        assert_eq!(
+            escape_message("CN=a\n2026-01-01 INFO\r\u{1b}[2J"),
+            "CN=a\n\t2026-01-01 INFO\\r\\u{1b}[2J"
+        );
     }
 
     #[test]

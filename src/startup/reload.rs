@@ -143,7 +143,7 @@ pub(super) fn listen(
     serve(cfg, running::SERVICE, move || {
         // The checks may take seconds, and must not hold the lock that a stop needs.
         let (limit, is_purged) =
-            with_reloader(&shared, |reloader| Ok((reloader.current.memory_limit, reloader.purging.is_some())))?;
+            with_reloader(&shared, |state| Ok((state.current.memory_limit, state.purging.is_some())))?;
         Ok(running::reply(&options, &flags, &security, limit, is_purged))
     })
 }

@@ -320,7 +320,8 @@ impl Cores {
         core_config.reporting.audit = audit.clone();
         core_config.reporting.stage_times = stage_times.clone();
         let handovers = Arc::default();
-        let wiring = Wiring { options, dirs, shared, handovers, ports, clock, lease, stage_times, audit, bell };
+        let wiring =
+            Wiring { options, dirs, shared, handovers, ports, clock, lease, stage_times, audit, bell };
         let mut clients = wiring.client_cores(&core_config, &mut data.tree, &mut bell_end)?;
         let (on_listening, listening) = mpsc::channel();
         let security = authentication.between_servers;

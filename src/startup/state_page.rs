@@ -95,10 +95,10 @@ fn activity(activity: &Activity, now_ms: u64) -> String {
 fn threads() -> String {
     let mut page = String::from("  threads (name, state, place in the kernel, CPU time):\n");
     for thread in ProcessStat::of_threads("/proc/self") {
-        let wait_channel = fs::read_to_string(format!("/proc/self/task/{}/wchan", thread.id)).unwrap_or_default();
-        let wait_channel = Some(wait_channel.trim()).filter(|wait_channel| !wait_channel.is_empty() && *wait_channel != "0").unwrap_or("-");
+        let wchan = fs::read_to_string(format!("/proc/self/task/{}/wchan", thread.id)).unwrap_or_default();
+        let wchan = Some(wchan.trim()).filter(|name| !name.is_empty() && *name != "0").unwrap_or("-");
         let seconds = thread.cpu_time().as_secs_f64();
-        let _ = writeln!(page, "    {:<16} {} {wait_channel} {seconds:.2} s", thread.name, state(thread.state));
+        let _ = writeln!(page, "    {:<16} {} {wchan} {seconds:.2} s", thread.name, state(thread.state));
     }
     page
 }

@@ -133,7 +133,8 @@ impl<F: LogDisk> LogWriter<F> {
 
     /// Appends as much of the backlog as fits now.
     pub(in crate::pipeline) fn append_backlog(&mut self) {
-        while let Some((zxid, record)) = self.backlog.pop_front_if(|(_, record)| self.log.room(record.len())) {
+        while let Some((zxid, record)) = self.backlog.pop_front_if(|(_, record)| self.log.room(record.len()))
+        {
             self.log.append(zxid, &record);
             self.backlog_bytes -= record.len();
         }
@@ -240,8 +241,7 @@ impl<F: LogDisk> LogWriter<F> {
     /// The pause that the log requires.
     #[inline]
     pub(in crate::pipeline) fn pause(&self, context: &TurnContext) -> Option<Pause> {
-        if self.has_backlog()
-            && (!context.is_member || self.backlog_bytes > context.budget.unwritten_bytes())
+        if self.has_backlog() && (!context.is_member || self.backlog_bytes > context.budget.unwritten_bytes())
         {
             Some(self.disk_pause())
         } else {

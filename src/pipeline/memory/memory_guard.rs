@@ -254,7 +254,9 @@ impl MemoryGuard {
         }
         let exception = match self.role {
             MemoryRole::Decides => "",
-            MemoryRole::Reports | MemoryRole::Observes => ", unless the other voters that have room are a quorum",
+            MemoryRole::Reports | MemoryRole::Observes => {
+                ", unless the other voters that have room are a quorum"
+            }
         };
         log::warn!(
             "the tree takes {} MiB, all that the memory limit of {} leaves for it: writes that grow the tree are refused with \

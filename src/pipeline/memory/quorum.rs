@@ -163,7 +163,8 @@ impl VoterReports {
             |voter: &Voter| !is_unknown(voter) && !is_full(voter) && now_ms >= voter.may_leave_until_ms;
         let has_room = has_quorum(&can_grow);
         let has_fast_quorum = has_quorum(&|voter| can_grow(voter) && now_ms >= voter.slow_until_ms);
-        let is_excused = |voter: &Voter| has_room && is_full(voter) || has_fast_quorum && voter.is_too_slow(now_ms);
+        let is_excused =
+            |voter: &Voter| has_room && is_full(voter) || has_fast_quorum && voter.is_too_slow(now_ms);
         let obeyed = || self.voters.iter().filter(|(_, voter)| !is_excused(voter));
 
         // The largest value that a quorum reaches, and a voter that has that value.
@@ -177,14 +178,17 @@ impl VoterReports {
         // A voter that is full and cannot leave stops the growth. It can hold 1/6 more, which keeps locks
         // working.
         let exceeded_limit = Some(lowest_limit).filter(|(bytes, _)| tree_bytes >= *bytes);
-        let (tree_limit, limited_by) = exceeded_limit.filter(|_| tree_bytes < quorum_limit.0).unwrap_or(quorum_limit);
-        let exceeded_lock_limit = exceeded_limit.map_or(u64::MAX, |(bytes, _)| bytes + lock_bytes(bytes).max(bytes / 6));
+        let (tree_limit, limited_by) =
+            exceeded_limit.filter(|_| tree_bytes < quorum_limit.0).unwrap_or(quorum_limit);
+        let exceeded_lock_limit =
+            exceeded_limit.map_or(u64::MAX, |(bytes, _)| bytes + lock_bytes(bytes).max(bytes / 6));
         let credit = obeyed().filter_map(|(_, voter)| Some(voter.credit?.0)).min().unwrap_or(u64::MAX);
         // No write is refused while a report that is on its way may show room.
         let (expected, until_ms) = &self.expected;
         let mut may_have_room = responsive_with(&|voter| can_grow(voter) || is_unknown(voter));
         let awaited = if is_quorum(&may_have_room) { Pause::VoterReport } else { Pause::AbsentVoter };
-        may_have_room.extend(expected.iter().filter(|id| now_ms < *until_ms && !self.voters.contains_key(id)));
+        may_have_room
+            .extend(expected.iter().filter(|id| now_ms < *until_ms && !self.voters.contains_key(id)));
         let awaits_report = tree_bytes >= tree_limit && is_quorum(&may_have_room);
         let limits = QuorumLimits {
             tree_limit,

@@ -159,7 +159,8 @@ impl Reclaimer {
         let size =
             self.gauge.record(&context.memory, (budget, context.is_member), usage.process, memory, now_ms);
 
-        let have_writes_stopped = !self.compactor.is_running() && std::mem::take(&mut self.have_writes_stopped);
+        let have_writes_stopped =
+            !self.compactor.is_running() && std::mem::take(&mut self.have_writes_stopped);
         let usage = Usage { reserved: size.reserved_bytes, ..usage };
         if self.compactor.is_due(usage, budget, applied_bytes) || have_writes_stopped {
             self.begin_pass(context, tree, applied_bytes);
@@ -190,9 +191,8 @@ impl Reclaimer {
         let has_excess = usage.resident > 0 && growth > usage.slack(budget).min(limit / 32);
         let is_short = usage.resident >= Mark::Return.of(limit);
 
-        let is_wanted = has_excess && now_ms >= self.returned_ms + EXCESS_INTERVAL_MS
-            || is_short
-            || self.returns_due > 0;
+        let is_wanted =
+            has_excess && now_ms >= self.returned_ms + EXCESS_INTERVAL_MS || is_short || self.returns_due > 0;
         has_excess && is_short || is_wanted && now_ms >= self.next_return_ms
     }
 

@@ -131,7 +131,8 @@ impl<L: PeerLinks> Peers<L> {
         let has_changed = self.capacity.applied.replace(state.last_applied()) != Some(state.last_applied());
         self.warn_observer(context, is_voter, tree_bytes);
         let newest = Some(state.snapshots.newest());
-        let overrun_ms = state.reclaimer.brake().is_overrun().then(|| self.capacity.overrun_ms.unwrap_or(context.now_ms));
+        let overrun_ms =
+            state.reclaimer.brake().is_overrun().then(|| self.capacity.overrun_ms.unwrap_or(context.now_ms));
         self.capacity.overrun_ms = overrun_ms;
         // An overrun follower reads no packet, so an excuse may be waiting in its socket.
         let may_be_excused = overrun_ms.is_some_and(|since_ms| context.now_ms >= since_ms + VALID_MS)
@@ -176,7 +177,13 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
-    fn note_departure(&mut self, context: &TurnContext, is_voter: bool, shortage: MemoryShortage, tree_bytes: u64) {
+    fn note_departure(
+        &mut self,
+        context: &TurnContext,
+        is_voter: bool,
+        shortage: MemoryShortage,
+        tree_bytes: u64,
+    ) {
         let stops = if is_voter { "this voter stops serving" } else { "this observer stops serving" };
         match shortage {
             _ if self.capacity.shortage == Some(shortage) => {}
@@ -226,7 +233,8 @@ impl<L: PeerLinks> Peers<L> {
                 Some(MemoryShortage::Snapshot) => 0,
             };
             let is_voter = votes(replication, context.options.server_id);
-            let [accepted, loadable] = if is_voter { [accepted, loadable_bytes_max(context)] } else { [u64::MAX; 2] };
+            let [accepted, loadable] =
+                if is_voter { [accepted, loadable_bytes_max(context)] } else { [u64::MAX; 2] };
             self.links.send(link, &PeerExtension::TreeLimit { accepted, loadable }.packet());
         }
     }

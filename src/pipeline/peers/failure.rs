@@ -38,8 +38,7 @@ impl<L: PeerLinks> Peers<L> {
     pub(super) fn watch_shortage(&mut self, context: &TurnContext, replication: &mut Replication) {
         let has_ended = |shortage: &mut SpaceShortage| {
             let enough_bytes = shortage.free_bytes + shortage.free_bytes / 8 + FREED_BYTES_MIN;
-            context.now_ms >= shortage.measured_ms
-                && context.registry.data_free_bytes() >= Some(enough_bytes)
+            context.now_ms >= shortage.measured_ms && context.registry.data_free_bytes() >= Some(enough_bytes)
         };
         if self.space_shortage.take_if(has_ended).is_some() {
             log::info!(

@@ -58,11 +58,7 @@ impl HealthWatch {
 
     /// Reads an operator's consent, stores the health, and reports a blocked election. Called at each tick of
     /// `zab`. The caller carries out the effects.
-    pub(super) fn check(
-        &mut self,
-        context: &TurnContext,
-        replication: &mut Replication,
-    ) {
+    pub(super) fn check(&mut self, context: &TurnContext, replication: &mut Replication) {
         let is_due = context.now_ms >= self.next_check_ms;
         if is_due
             && (self.invites_consent || !replication.node().data().health().is_plain())

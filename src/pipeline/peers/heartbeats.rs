@@ -69,7 +69,8 @@ impl Heartbeats {
 
 /// Publishes the lease to the client cores, while a role is established.
 pub(in crate::pipeline) fn publish_lease<F: LogDisk>(owners: &Owners<F>, role: &ServingRole) {
-    let injected_fault = if role.is_leader() { Mutation::LeaseWithoutQuorum } else { Mutation::LeaseWithoutReceipt };
+    let injected_fault =
+        if role.is_leader() { Mutation::LeaseWithoutQuorum } else { Mutation::LeaseWithoutReceipt };
     if role.is_established() && !injected_fault.is_on() {
         owners.context.options.lease.renew(owners.store.replication.node().lease_ms());
     }

@@ -9,7 +9,7 @@ pub(super) fn compare_config(options: &MemberOptions, text: &[u8]) {
     // A difference in the TLS ports alone gets no warning.
     let leader_lines = Ensemble::parse(&String::from_utf8_lossy(text)).ok();
     let own = options.config.ensemble.with_secure_ports_of(&leader_lines);
-    if leader_lines.is_some_and(|leader_lines| is_unlisted_observer(options.config.server, &own, &leader_lines)) {
+    if leader_lines.is_some_and(|lines| is_unlisted_observer(options.config.server, &own, &lines)) {
         log::info!("the leader's server lines do not list this observer, and otherwise equal its own");
     } else if text != own.to_string().as_bytes() {
         log::warn!(
@@ -97,7 +97,7 @@ mod tests {
         let parse = |text: &str| Ensemble::parse(&text.replace(' ', "\n")).expect(text);
         let check = |own: &str, leader_lines: &str, expected: bool| {
             let found = is_unlisted_observer(ServerId(9), &parse(own), &parse(leader_lines));
-            assert_eq!(found, expected, "{own} against {leaders}");
+            assert_eq!(found, expected, "{own} against {leader_lines}");
         };
         let voters = "server.1=a:1:2 server.2=b:1:2";
         let trial = format!("{voters} server.9=z:1:2:observer");

@@ -62,7 +62,11 @@ use history::{History, catch_up::SnapshotReceiver, divergence::Divergence, proof
 use latency::{Latency, SyncKind};
 use slow_leader::SlowLeaderWatch;
 use status::RoleMetrics;
-use std::{collections::BTreeMap, io, time::{Duration, Instant}};
+use std::{
+    collections::BTreeMap,
+    io,
+    time::{Duration, Instant},
+};
 use zkfast_mutation::Mutation;
 use zkfast_wire::{
     Notification, Packet, ServerId, Txn, TxnHeader, Zxid,

@@ -100,13 +100,13 @@ impl Forwarded {
     ///
     /// A request is not taken if its connection has an older one: the replies would be out of order.
     pub(super) fn claim_later(&mut self, header: &TxnHeader) -> Option<PendingRequest> {
-        let position = self.position_of(header)?;
+        let index = self.index_of(header)?;
         let connection = |entry: &Option<PendingRequest>| Some(entry.as_ref()?.reply_to()?.connection);
-        let own = connection(&self.requests[position]);
-        if self.requests.iter().take(position).any(|earlier| own.is_some() && connection(earlier) == own) {
+        let own = connection(&self.requests[index]);
+        if self.requests.iter().take(index).any(|earlier| own.is_some() && connection(earlier) == own) {
             return None;
         }
-        let claimed = self.requests[position].take()?;
+        let claimed = self.requests[index].take()?;
         self.request_bytes -= claimed.body_bytes();
         self.skip_answered();
         Some(claimed)
@@ -114,10 +114,10 @@ impl Forwarded {
 
     /// Whether the transaction looks like the answer to one of the requests.
     pub(super) fn has_match(&self, header: &TxnHeader) -> bool {
-        self.position_of(header).is_some()
+        self.index_of(header).is_some()
     }
 
-    fn position_of(&self, header: &TxnHeader) -> Option<usize> {
+    fn index_of(&self, header: &TxnHeader) -> Option<usize> {
         self.requests.iter().position(|entry| entry.as_ref().is_some_and(|pending| pending.matches(header)))
     }
 
@@ -142,8 +142,8 @@ impl Forwarded {
         if self.doubt_end == self.forwarded_count {
             return false;
         }
-        let is_new =
-            self.position_of(header).is_some_and(|position| self.answered_count + position as u64 >= self.doubt_end);
+        let position = self.index_of(header).map(|index| self.answered_count + index as u64);
+        let is_new = position >= Some(self.doubt_end);
         if is_new {
             self.doubt_end = self.forwarded_count;
         }
@@ -470,11 +470,7 @@ mod tests {
             .map(|request| (request.session.0, request.cxid, request.op))
             .collect();
         assert_eq!(again, expected);
-        assert_eq!(
-            (forwarded.requests.len(), forwarded.syncs.len()),
-            (3, 2),
-            "resent, and not answered yet"
-        );
+        assert_eq!((forwarded.requests.len(), forwarded.syncs.len()), (3, 2), "resent, and not answered yet");
         let kinds: String = forwarded
             .take_unanswered()
             .iter()

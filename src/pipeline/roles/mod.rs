@@ -280,8 +280,7 @@ impl ServingRole {
                 unreachable!("only a role that served is suspended")
             }
         };
-        *self =
-            Self::Suspended(Suspension::new(learner, context.clock.now_ms(), store.state.applied_bytes));
+        *self = Self::Suspended(Suspension::new(learner, context.clock.now_ms(), store.state.applied_bytes));
         store.state.discard_prepared();
         clients.sessions.forget_deadlines();
         clients.fanout.note_view(store.state.last_applied());
@@ -290,9 +289,9 @@ impl ServingRole {
     }
 
     /// Ends a suspension, if there is one, and disconnects its clients.
-    pub(super) fn end_suspension(&mut self, context: &TurnContext, clients: &mut ServedClients, reason: &str) {
+    pub(super) fn end_suspension(&mut self, context: &TurnContext, clients: &mut ServedClients, why: &str) {
         if matches!(self, Self::Suspended(_)) {
-            log::info!("clients do not wait for the next epoch: {reason}");
+            log::info!("clients do not wait for the next epoch: {why}");
             self.drop_clients(context, clients);
         }
     }

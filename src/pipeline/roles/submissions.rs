@@ -122,7 +122,7 @@ impl ServingRole {
             Submission::Closed { connection } => owners.clients.sessions.note_closed(connection),
             Submission::Gather(gather) => self.gather(owners, gather),
             Submission::Gathered(gather) => owners.clients.return_gathered(owners.store.state.tree(), gather),
-            Submission::Lend(handle_request) => self.grant_read_handle(owners, handle_request),
+            Submission::Lend(request) => self.grant_read_handle(owners, request),
             Submission::Quiet => owners.clients.fanout.note_stop_ack(core),
             Submission::StartedOver => self.reinstate_evicted_core(owners, core),
             Submission::Touch(touched) => {
@@ -289,9 +289,9 @@ impl ServingRole {
         let (now_ms, tick_ms) = (owners.context.now_ms, owners.context.options.tick_ms);
         let mut has_all = true;
         for core in 0..owners.clients.fanout.core_count() {
-            let is_lane_complete = owners.clients.fanout.has_all_touches(core);
+            let is_complete = owners.clients.fanout.has_all_touches(core);
             self.take_touches_of(owners, core);
-            has_all &= is_lane_complete || !owners.clients.fanout.request_touches(core, now_ms, tick_ms.into());
+            has_all &= is_complete || !owners.clients.fanout.request_touches(core, now_ms, tick_ms.into());
         }
         has_all || Mutation::TouchesUnawaited.is_on()
     }
@@ -350,20 +350,20 @@ impl ServingRole {
     ///
     /// A member without a leader refuses, because its tree may contain uncommitted transactions. In read-only
     /// mode it grants the handles that need no committed state.
-    fn grant_read_handle<F: LogDisk>(&mut self, owners: &mut Owners<F>, handle_request: Arc<ReadHandleRequest>) {
+    fn grant_read_handle<F: LogDisk>(&mut self, owners: &mut Owners<F>, request: Arc<ReadHandleRequest>) {
         // A server without other voters has applied every acknowledged write, even while its disk is full.
         let has_other_voters =
             owners.context.is_member && !owners.store.replication.node().ensemble().is_only_voter();
-        if handle_request.wanted() == ReadHandleKind::Synced && self.is_established() && has_other_voters {
-            return self.answer_in_turn(owners, LaterAnswer::BackupSynced(handle_request));
+        if request.wanted() == ReadHandleKind::Synced && self.is_established() && has_other_voters {
+            return self.answer_in_turn(owners, LaterAnswer::BackupSynced(request));
         }
         let Owners { log, store: ReplicatedStore { state, replication, .. }, .. } = owners;
         let allows_uncommitted = matches!(
-            handle_request.wanted(),
+            request.wanted(),
             ReadHandleKind::Reader | ReadHandleKind::Snapshot | ReadHandleKind::Synced
         );
         let may_lend = self.is_established() || allows_uncommitted && matches!(self, Self::ReadOnly);
-        handle_request.lend(may_lend.then(|| match handle_request.wanted() {
+        request.lend(may_lend.then(|| match request.wanted() {
             ReadHandleKind::Reader => ReadHandle::Reader(state.reader()),
             ReadHandleKind::Snapshot | ReadHandleKind::CommittedSnapshot => {
                 ReadHandle::Snapshot(state.snapshot())

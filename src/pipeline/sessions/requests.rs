@@ -39,6 +39,7 @@ pub(in crate::pipeline) fn own_request(
 /// An unanswered client request.
 #[derive(Clone, Debug)]
 pub(in crate::pipeline) enum PendingRequest {
+    /// A client's write.
     Write(Write),
     /// A new session, by the id that this server gave it.
     Open { session: SessionId, connection: ConnectionId, timeout_ms: i32 },

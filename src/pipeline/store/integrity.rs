@@ -19,7 +19,7 @@ const REBUILD_INTERVAL_MS: u64 = 60_000;
 
 /// The stages of the response to damaged memory.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-enum DamageStage {
+enum TreeDamage {
     #[default]
     Intact,
     /// The damage is logged. `autoRepair` is off, or the rebuild waits for its rate limit.
@@ -35,7 +35,7 @@ pub(in crate::pipeline) struct Integrity {
     /// `autoRepair`.
     is_enabled: bool,
     pub(in crate::pipeline) tree_config: TreeConfig,
-    damage: DamageStage,
+    damage: TreeDamage,
     next_check_ms: u64,
     next_rebuild_ms: u64,
     /// The results of the last check: whether the digests differ, the ordered repair, and the count of
@@ -70,13 +70,13 @@ impl Integrity {
     pub(in crate::pipeline) fn finish_check(&mut self, now_ms: u64, differs: bool) {
         self.differs = differs;
         // While digests differ, a repair can be ordered and completed within one interval.
-        let is_busy = self.damage == DamageStage::Draining || self.pending.is_some() || self.differs;
+        let is_busy = self.damage == TreeDamage::Draining || self.pending.is_some() || self.differs;
         self.next_check_ms = if is_busy { now_ms } else { now_ms + CHECK_INTERVAL_MS };
     }
 
     pub(in crate::pipeline) const fn note_rebuild(&mut self, is_rebuilt: bool, now_ms: u64) {
         self.next_rebuild_ms = now_ms + REBUILD_INTERVAL_MS;
-        self.damage = if is_rebuilt { DamageStage::Rebuilt } else { DamageStage::Damaged };
+        self.damage = if is_rebuilt { TreeDamage::Rebuilt } else { TreeDamage::Damaged };
     }
 
     /// Logs an error, and shows `event` on the console.
@@ -95,7 +95,7 @@ impl Integrity {
     ) -> Option<MemoryAction> {
         let action;
         (self.damage, action) = match (self.damage, state.tree().is_damaged()) {
-            (DamageStage::Intact | DamageStage::Rebuilt, true) => {
+            (TreeDamage::Intact | TreeDamage::Rebuilt, true) => {
                 let consequence = match self.is_enabled {
                     true => {
                         "The snapshot that found it is discarded, and the tree will be rebuilt from the files. Test this machine's memory"
@@ -105,15 +105,15 @@ impl Integrity {
                     }
                 };
                 Self::report(context, "This server's tree is damaged in memory", consequence);
-                (DamageStage::Damaged, None)
+                (TreeDamage::Damaged, None)
             }
-            (DamageStage::Damaged, true) if self.is_enabled && context.now_ms >= self.next_rebuild_ms => {
-                (DamageStage::Draining, Some(MemoryAction::Drain))
+            (TreeDamage::Damaged, true) if self.is_enabled && context.now_ms >= self.next_rebuild_ms => {
+                (TreeDamage::Draining, Some(MemoryAction::Drain))
             }
-            (DamageStage::Draining, true) if is_drained => (DamageStage::Draining, Some(MemoryAction::Rebuild)),
-            (DamageStage::Rebuilt, false) if has_role => (DamageStage::Intact, Some(MemoryAction::Snapshot)),
+            (TreeDamage::Draining, true) if is_drained => (TreeDamage::Draining, Some(MemoryAction::Rebuild)),
+            (TreeDamage::Rebuilt, false) if has_role => (TreeDamage::Intact, Some(MemoryAction::Snapshot)),
             // The leader's snapshot has replaced the tree.
-            (DamageStage::Damaged | DamageStage::Draining, false) => (DamageStage::Intact, None),
+            (TreeDamage::Damaged | TreeDamage::Draining, false) => (TreeDamage::Intact, None),
             (unchanged, _) => (unchanged, None),
         };
         action

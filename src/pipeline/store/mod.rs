@@ -11,7 +11,7 @@ mod used_up_counters;
 
 use super::{
     context::TurnContext,
-    memory::memory_guard::{MemoryGuard, REFUSAL, MemoryRole},
+    memory::memory_guard::{MemoryGuard, MemoryRole, REFUSAL},
     replication::{
         Replication,
         admission::{self, WriteAdmission},
@@ -97,7 +97,8 @@ impl ReplicatedStore {
                 let decided = self.reconfig.decide(self.replication.node(), members, (session, change), zxid);
                 let decided = decided.as_deref().map_err(|code| *code);
                 let write = proposal.write(request, zxid, time_ms);
-                self.state.prepare(proposal, zxid, |tree, out| _ = tree.prepare_reconfig(&write, decided, out))
+                self.state
+                    .prepare(proposal, zxid, |tree, out| _ = tree.prepare_reconfig(&write, decided, out))
             }
             Ok(request) => {
                 let write = proposal.write(request, zxid, time_ms);
@@ -127,7 +128,7 @@ impl ReplicatedStore {
         })
     }
 
-    /// Whether a write can take the fast path. While the tree is full, the general path checks each for growth.
+    /// Whether a write can take the fast path. While the tree is full, the general path checks it instead.
     #[inline]
     pub(super) fn accepts(&self, draft: &Draft) -> bool {
         !self.memory.is_refusing() && self.state.tree().accepts(draft)
@@ -198,8 +199,7 @@ impl ReplicatedStore {
     /// On a leader: takes the memory report from the touches of a learner's PING, if the learner votes.
     pub(super) fn note_report(&mut self, context: &TurnContext, learner: ServerId, data: &[u8]) {
         let (report, sums) = (MemoryReport::read(data), self.admission.sums());
-        if votes(&self.replication, learner)
-            && self.memory.voters.note(learner, report, sums, context.now_ms)
+        if votes(&self.replication, learner) && self.memory.voters.note(learner, report, sums, context.now_ms)
         {
             self.judge_memory(context, true, None);
         }

@@ -75,7 +75,7 @@ impl<'a> Proposal<'a> {
 }
 
 /// Ends the process, because its tree would be wrong from here on.
-fn fail_to_apply(zxid: Zxid, error: &ApplyError) -> ! {
+fn cannot_apply(zxid: Zxid, error: &ApplyError) -> ! {
     end_process("a transaction cannot be applied", format_args!("{zxid}: {error}"))
 }
 
@@ -325,7 +325,7 @@ impl StateMachine {
         let (zxid, record) = (batch.first(), batch.first_record());
         prefetch_next_read(record);
         let applied =
-            self.tree.apply_within(batch.buffer(), record).unwrap_or_else(|error| fail_to_apply(zxid, &error));
+            self.tree.apply_within(batch.buffer(), record).unwrap_or_else(|error| cannot_apply(zxid, &error));
         assert!(applied.header.zxid == zxid, "applied out of order");
         self.applied_bytes += kept_bytes(record.len(), &applied);
         self.pending.remove_oldest();
@@ -355,7 +355,7 @@ impl StateMachine {
             false => self
                 .tree
                 .apply_into(batch.buffer(), record, answer, changes)
-                .unwrap_or_else(|error| fail_to_apply(zxid, &error)),
+                .unwrap_or_else(|error| cannot_apply(zxid, &error)),
         };
         assert!(header.zxid == zxid, "applied out of order");
         self.applied_bytes += kept_for_changes(record.len(), changes.len());
@@ -440,7 +440,8 @@ impl StateMachine {
     /// The pause that this server's memory requires.
     #[inline]
     pub(in crate::pipeline) fn pause(&self) -> Option<Pause> {
-        let cause = || if self.reclaimer.brake().is_overrun() { Pause::SnapshotMemory } else { Pause::Compaction };
+        let cause =
+            || if self.reclaimer.brake().is_overrun() { Pause::SnapshotMemory } else { Pause::Compaction };
         self.reclaimer.is_behind().then(cause)
     }
 

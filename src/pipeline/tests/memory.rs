@@ -4,7 +4,7 @@ use super::fixture::{Fixture, author, zxid};
 use crate::memory::{brake::Moment, gauge::Measurement};
 use crate::pipeline::{
     memory::{
-        memory_guard::{MemoryGuard, REFUSAL, MemoryRole},
+        memory_guard::{MemoryGuard, MemoryRole, REFUSAL},
         quorum::WriteSums,
         readers::PinnedReaders,
     },

@@ -2,7 +2,10 @@
 
 use crate::{
     metrics::snapshot::StartStatus,
-    pipeline::{MemberOptions, REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy, store_committed, store_needed_log},
+    pipeline::{
+        MemberOptions, REPLAYED_BYTES, REPLAYED_TRANSACTIONS, SnapshotPolicy, store_committed,
+        store_needed_log,
+    },
     runtime::{lanes::Doorbell, memory},
     startup::{health, member, ring_check},
 };
@@ -26,7 +29,8 @@ use zkfast_host::{
     },
 };
 use zkfast_storage::{
-    DataDirs, LogConfig, TxnLog, needed_log, proven, purge::PurgeMark,
+    DataDirs, LogConfig, TxnLog, needed_log, proven,
+    purge::PurgeMark,
     recovery::{self, Recovered, RecoveryOptions, deferred_check::DeferredCheck},
     replay::GapCause,
 };
@@ -66,7 +70,8 @@ pub(super) fn open(
         needed_log::clear(&dirs.snapshots).map_err(refused)?;
     }
     let growth = start_prefaulting();
-    let (is_member, may_form_ensemble) = (options.ensemble.is_some(), directories::is_vouched(&cfg.storage, dirs));
+    let (is_member, may_form_ensemble) =
+        (options.ensemble.is_some(), directories::is_vouched(&cfg.storage, dirs));
     // Each call draws a new hash seed.
     let tree_config = || TreeConfig { growth: growth.clone(), ..directories::tree_config(cfg, is_member) };
     let recovery = directories::recovery_options(cfg, is_member, may_form_ensemble);
@@ -113,7 +118,8 @@ pub(super) fn open(
         }
         config.votes_empty = !(recovery.doubts_empty && recovered.is_empty());
         config.is_repair_enabled = cfg.storage.auto_repair;
-        config.health = StartHealth { is_declared_new: may_form_ensemble && !cfg.storage.create_database, ..health };
+        config.health =
+            StartHealth { is_declared_new: may_form_ensemble && !cfg.storage.create_database, ..health };
         history.members = logged.map(|lines| lines.to_string().into());
         Ok((settings, config, history))
     });

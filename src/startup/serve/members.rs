@@ -15,7 +15,8 @@ pub(super) fn listener(
     registry: &Arc<MetricsRegistry>,
 ) -> io::Result<MembersListener> {
     let files = cfg.file.as_deref().map(|file| MemberFiles::new(file, me));
-    let mut files = files.map(|files| FileKeeper { files, me, stored: cfg.ensemble.clone(), is_failing: false });
+    let mut files =
+        files.map(|files| FileKeeper { files, me, stored: cfg.ensemble.clone(), is_failing: false });
     let start_mover = || PortMover::start(cfg, Arc::clone(ports), Arc::clone(registry));
     let mut move_port = cfg.member.reconfig_enabled.then(start_mover).transpose()?;
     // The first call also records the server lines with which this server was started.

@@ -2,7 +2,7 @@
 
 use crate::{
     clients::ClientCore,
-    pipeline::{self, WakeSource, Pipeline, PipelineThread, StopFlag, Work},
+    pipeline::{self, Pipeline, PipelineThread, StopFlag, WakeSource, Work},
     runtime::{
         lanes::BellEnd,
         placement::{self, Placement},

@@ -146,8 +146,7 @@ impl Wiring<'_> {
         let (budget, frame_bytes) = (cfg.memory_limit.budget(), cfg.limits.frame_bytes);
         let mut link_options =
             LinkOptions { security, ..LinkOptions::of(settings, frame_bytes) }.within(budget, frame_bytes);
-        let preference =
-            AddressPreference::of(cfg.listen.ipv4_only, cfg.listen.prefers_ipv6);
+        let preference = AddressPreference::of(cfg.listen.ipv4_only, cfg.listen.prefers_ipv6);
         link_options.names = Arc::new(SystemNames(preference));
         let mut links = Links::open(link_options, bell_end).map_err(|error| member::refused(&error))?;
         links.set_observer_port(settings.keys.observer_master_port, &options.config.ensemble.members);

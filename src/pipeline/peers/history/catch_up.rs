@@ -322,7 +322,8 @@ impl<L: PeerLinks> Peers<L> {
                     log::warn!("{snapshot} was cut off: {error}. This server keeps its data and tries again")
                 }
                 Failure::Local { error, free_bytes, .. } => {
-                    self.space_shortage = free_bytes.map(|bytes| SpaceShortage::new(bytes, owners.context.now_ms));
+                    self.space_shortage =
+                        free_bytes.map(|bytes| SpaceShortage::new(bytes, owners.context.now_ms));
                     let error = format!("{snapshot} cannot be used: {error}");
                     back_off(&owners.context, &mut owners.store.replication, error, transfer.begun.elapsed());
                 }

@@ -436,7 +436,7 @@ fn suspension_backlog_is_bounded() {
         fixture.pipeline.owners.context.budget = zkfast_config::MemoryBudget::of(256 << 20);
         fixture.pipeline.owners.context.memory.pipeline.process.set(used_mib << 20);
         fixture.pipeline.carry_out(Effect::Suspend);
-        fixture.pipeline.owners.store.state.add_applied_bytes(missed_mib << 20);
+        fixture.pipeline.owners.store.state.applied_bytes += missed_mib << 20;
         replay_one(&mut fixture);
         assert_eq!(matches!(&fixture.take_deliveries()[..], [Delivery::StopServing]), is_over);
     }
