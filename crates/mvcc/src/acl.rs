@@ -1,7 +1,7 @@
 //! The ACLs that versions share.
 //!
-//! They come from the global allocator, because a change hands their entries to other threads. Compaction
-//! moves a list by making a *copy* with the same number, and giving it to each znode that it visits.
+//! They come from the global allocator, because watch events pass their entries to other threads. Compaction
+//! moves a list by making a *copy* with the same id, and giving it to each znode that it visits.
 
 use std::sync::{
     Arc, OnceLock,
@@ -12,7 +12,7 @@ use zkfast_wire::Acl;
 /// A list that nodes share. Only the tree's writer clones and drops references, so a count of 1 means unused.
 #[derive(Debug)]
 pub struct AclList {
-    /// Number of the list in this server's snapshots (P21): 1 and up; -1 for [`Acl::OPEN`] alone.
+    /// The list's id in this server's snapshots (P21), from 1 on. The open ACL has -1 there.
     pub id: i64,
     /// The entries.
     pub entries: Arc<[Acl<'static>]>,
@@ -21,9 +21,10 @@ pub struct AclList {
     bytes: u64,
     /// The znodes that have this list in the newest state. Only the writer uses it.
     znodes: AtomicUsize,
-    /// From the moment that there is a copy, it counts the znodes of both.
+    /// The copy that compaction has made. Once it exists, its counter counts the znodes of both lists.
     copy: OnceLock<Arc<Self>>,
-    /// This is the copy of a list that still exists. It is not moved meanwhile, so copies form no chain.
+    /// Whether this is the copy of a list that still exists. Such a copy is not moved, so copies form no
+    /// chain.
     has_original: AtomicBool,
 }
 
@@ -54,7 +55,8 @@ impl AclList {
         if self.copy.get().is_some() { 0 } else { self.bytes as usize }
     }
 
-    /// The copy of a movable list. A new one is added to `new_copies`. For the writer.
+    /// The copy of a movable list. If it is created now, it is added to `new_copies`. Only the writer calls
+    /// this.
     pub(crate) fn moved(&self, new_copies: &mut Vec<Arc<Self>>) -> Arc<Self> {
         assert!(self.is_movable());
         let make = || {
@@ -78,12 +80,13 @@ impl AclList {
     }
 }
 
-/// The memory of the lists that znodes have in the newest state. Lists that wait for readers or to be freed do not count.
+/// The memory of the ACLs that znodes have in the newest state. ACLs that only old versions have do not
+/// count.
 #[derive(Default)]
 pub(crate) struct AclBytes(pub(crate) u64);
 
 impl AclBytes {
-    /// A znode gets this list.
+    /// Counts a znode that gets this list.
     #[inline]
     pub(crate) fn add(&mut self, list: Option<&AclList>) {
         if let Some(list) = list {
@@ -92,7 +95,7 @@ impl AclBytes {
         }
     }
 
-    /// A znode loses this list.
+    /// Counts a znode that loses this list.
     #[inline]
     pub(crate) fn remove(&mut self, list: Option<&AclList>) {
         if let Some(list) = list {

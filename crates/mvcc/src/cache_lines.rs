@@ -4,13 +4,13 @@ use std::ptr;
 
 const LINE_BYTES: usize = 64;
 
-/// The part of a record that is prefetched at most. The CPU prefetches the rest of a longer copy by itself.
+/// At most this much of a record is prefetched. The CPU prefetches the rest of a longer copy by itself.
 const PREFETCHED_BYTES_MAX: usize = 1024;
 
 /// The distance from the end of the current item of a buffer to the bytes that are prefetched.
 const STREAM_GAP_BYTES: usize = 512;
 
-/// Prefetches the line at `address`, which may be anything. Null costs a walk of the page tables each time.
+/// Prefetches the cache line at `address`, which need not be valid. Null costs a page table walk each time.
 #[inline(always)]
 pub fn prefetch<T>(address: *const T) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
@@ -22,7 +22,7 @@ pub fn prefetch<T>(address: *const T) {
     let _ = address;
 }
 
-/// The same for a line that will be written. Other cores lose their copies now, and not during the write.
+/// Prefetches a line that will be written. Other cores lose their copies now, instead of during the write.
 #[inline(always)]
 fn prefetch_exclusive<T>(address: *const T) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
@@ -58,6 +58,7 @@ pub fn prefetch_bytes(bytes: &[u8]) {
     prefetch_rest(bytes.as_ptr(), bytes.len());
 }
 
+/// Prefetches as many bytes as `item` has, starting [`STREAM_GAP_BYTES`] after its end.
 #[inline(always)]
 fn prefetch_following<T: ?Sized>(item: &T, fetch: impl Fn(*const u8)) {
     let bytes = size_of_val(item);
@@ -71,7 +72,7 @@ pub fn prefetch_next_read<T: ?Sized>(item: &T) {
     prefetch_following(item, prefetch);
 }
 
-/// The same for a buffer that is written in order.
+/// Like [`prefetch_next_read`], for a buffer that is written in order.
 #[inline(always)]
 pub fn prefetch_next_write<T: ?Sized>(item: &T) {
     prefetch_following(item, prefetch_exclusive);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 const CHUNK_ENTRIES: usize = 1024;
 
-/// No chunk is empty.
+/// A double-ended queue of chunks, none of which is empty.
 pub(crate) struct ChunkedQueue<T> {
     chunks: VecDeque<VecDeque<T>>,
     len: usize,

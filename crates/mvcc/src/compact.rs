@@ -1,7 +1,8 @@
 //! Compaction: the writer copies records out of sparse parts of the heap while readers continue.
 //!
-//! A copy replaces its original in every link, and the original is freed like any unlinked record: after all readers have passed
-//! a quiescent point. No view changes, so compaction needs no zxid.
+//! A copy replaces its original in every link. The original is freed like any unlinked record, once every
+//! reader has passed a *quiescent point*, at which it holds no references. No view changes, so compaction
+//! needs no zxid. [`crate::records`] describes the records: slots, versions and child stats.
 //!
 //! # Why a reader may stay on an original
 //! A reader that reaches an original has been active since before the move, and its view is not newer than the move: a newer view
@@ -22,34 +23,19 @@ use crate::{
     table::SHARDS,
     version::Version,
 };
-use std::{marker::PhantomData, ptr::NonNull, sync::Arc};
+use std::{ptr::NonNull, sync::Arc};
 
 /// Moving a slot writes to each child. Larger parents are too few to keep much memory from being freed.
 const CHILDREN_MAX: usize = 1024;
 
-/// Compaction pauses while originals of so many bytes wait for the readers.
+/// Compaction pauses while this many bytes of originals wait for the readers.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
-/// Copying so many bytes costs as much as looking at one entry of the table.
+/// Copying this many bytes counts as one step, like visiting one entry of the table.
 const BYTES_PER_STEP: usize = 512;
 
 /// The slot of the entry this far ahead is prefetched.
 const PREFETCHED_AHEAD: usize = 16;
-
-/// The start of a record, which stays allocated during `'a`.
-#[derive(Clone, Copy)]
-pub struct Block<'a>(*const u8, PhantomData<&'a ()>);
-
-impl Block<'_> {
-    fn of<T>(record: *const T) -> Self {
-        Self(record.cast(), PhantomData)
-    }
-
-    /// The address.
-    pub fn as_ptr(self) -> *const u8 {
-        self.0
-    }
-}
 
 /// The result of one call of [`Znodes::compact`].
 #[derive(Clone, Copy, Default, Debug)]
@@ -88,9 +74,9 @@ impl Znodes {
         is_worthwhile
     }
 
-    /// Has the current pass move every ACL too. The allocator fills one page after another with the copies.
-    pub fn move_acls_in_this_pass(&mut self) {
-        self.cursor.moves_acls = true;
+    /// Sets whether the rest of the current pass moves every ACL too. The allocator packs the copies densely.
+    pub fn set_moving_acls(&mut self, moves_acls: bool) {
+        self.cursor.moves_acls = moves_acls;
     }
 
     /// Whether the current pass moves ACLs.
@@ -98,22 +84,17 @@ impl Znodes {
         self.cursor.moves_acls
     }
 
-    /// The rest of the current pass leaves the ACLs in place.
-    pub fn stop_moving_acls(&mut self) {
-        self.cursor.moves_acls = false;
-    }
-
     /// The copies of the ACLs that were moved since the last call. New znodes should get these.
     pub fn take_moved_acls(&mut self) -> impl Iterator<Item = Arc<AclList>> {
         self.cursor.moved_acls.drain(..)
     }
 
-    /// As [`compact`](Self::compact), for the records that the heap chose when the pass began. The pass is
-    /// over only when their originals are freed, so that no new record lands beside them.
+    /// Like [`compact`](Self::compact), for the records that the heap chose when the pass began. The pass
+    /// ends only when their originals are freed, so that no new record is allocated beside them.
     pub fn defragment(&mut self, steps_max: usize, moved: impl FnMut(NodeRef<'_>)) -> Compacted {
         let mut done = Compacted::default();
         if !self.cursor.is_ending {
-            done = self.continue_pass(steps_max, |heap, block| heap.is_draining(block.0.addr()), moved);
+            done = self.continue_pass(steps_max, |heap, address| heap.is_draining(address), moved);
             self.cursor.is_ending = done.is_pass_over;
         }
         done.is_pass_over = self.cursor.is_ending && self.retirement.has_freed(self.cursor.waiting.1);
@@ -124,21 +105,22 @@ impl Znodes {
         done
     }
 
-    /// Continues the pass over all znodes for about `steps_max` short steps, and moves each record for which `is_misplaced` holds.
-    /// Calls `moved` for each znode whose slot has moved. [`reclaim`](Self::reclaim) frees the originals.
+    /// Continues the pass over all znodes for about `steps_max` short steps, and moves each record whose
+    /// address `is_misplaced`. Calls `moved` for each znode whose slot has moved. [`reclaim`](Self::reclaim)
+    /// frees the originals.
     pub fn compact(
         &mut self,
         steps_max: usize,
-        mut is_misplaced: impl FnMut(Block<'_>) -> bool,
+        mut is_misplaced: impl FnMut(usize) -> bool,
         moved: impl FnMut(NodeRef<'_>),
     ) -> Compacted {
-        self.continue_pass(steps_max, |_, block| is_misplaced(block), moved)
+        self.continue_pass(steps_max, |_, address| is_misplaced(address), moved)
     }
 
     fn continue_pass(
         &mut self,
         steps_max: usize,
-        mut is_misplaced: impl FnMut(&Heap, Block<'_>) -> bool,
+        mut is_misplaced: impl FnMut(&Heap, usize) -> bool,
         mut moved: impl FnMut(NodeRef<'_>),
     ) -> Compacted {
         self.sort_new_children();
@@ -184,11 +166,12 @@ impl Znodes {
         Compacted { steps: done.steps + done.bytes / BYTES_PER_STEP, ..done }
     }
 
-    /// Moves the misplaced records of a slot that is in the table. Returns the slot's copy, which only the table lacks.
+    /// Moves the misplaced records of a slot. If the slot itself moves, returns the copy, which the caller
+    /// must put into the table.
     fn move_records(
         &mut self,
         pointer: NonNull<Slot>,
-        is_misplaced: &mut impl FnMut(&Heap, Block<'_>) -> bool,
+        is_misplaced: &mut impl FnMut(&Heap, usize) -> bool,
         done: &mut Compacted,
     ) -> Option<NonNull<Slot>> {
         // SAFETY: a slot in the table is valid, and nothing is freed here.
@@ -198,9 +181,9 @@ impl Znodes {
         // SAFETY: the head of a chain is valid.
         let list = if self.cursor.moves_acls { unsafe { Version::acl_list(slot.head()) } } else { None };
         let moved_list = list.filter(|list| list.is_movable());
-        let moves_version = moved_list.is_some() || is_misplaced(heap, Block::of(slot.head()));
-        let moves_child_stat = !child_stat.is_null() && is_misplaced(heap, Block::of(child_stat));
-        let moves_slot = !slot.parent().is_null() && is_misplaced(heap, Block::of(pointer.as_ptr()));
+        let moves_version = moved_list.is_some() || is_misplaced(heap, slot.head().addr());
+        let moves_child_stat = !child_stat.is_null() && is_misplaced(heap, child_stat.addr());
+        let moves_slot = !slot.parent().is_null() && is_misplaced(heap, pointer.addr().get());
         // The check of the history comes last, because it reads the version: a cache miss.
         if !(moves_version || moves_child_stat || moves_slot)
             || slot.is_deleted()
@@ -241,14 +224,15 @@ impl Znodes {
         })
     }
 
+    /// Moves the array of a shard of the path table, if it is misplaced.
     fn move_run(
         &mut self,
         shard: usize,
-        is_misplaced: &mut impl FnMut(&Heap, Block<'_>) -> bool,
+        is_misplaced: &mut impl FnMut(&Heap, usize) -> bool,
         done: &mut Compacted,
     ) {
         let run = self.shared.table.run_of(shard);
-        if !run.is_empty() && is_misplaced(self.heap(), Block::of(run.cast::<u64>())) {
+        if !run.is_empty() && is_misplaced(self.heap(), run.addr()) {
             done.bytes += run.len() * size_of::<u64>();
             // SAFETY: this is the writer, with its own `fill`, and the shard has a run.
             let original =

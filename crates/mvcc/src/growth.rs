@@ -2,13 +2,13 @@
 
 use std::{fmt, sync::Arc};
 
-/// Called with each stretch of [`GrowthListener::STRETCH_BYTES`] that the store has mapped ahead of its
-/// need. Called on the writer's thread, so it must be quick.
+/// Called with each *stretch*, 2 MiB of addresses, that the store has mapped before it needs them. It runs on
+/// the writer's thread, so it must be quick.
 #[derive(Clone)]
 pub struct GrowthListener(Arc<dyn Fn(usize) + Send + Sync>);
 
 impl GrowthListener {
-    /// Bytes of a stretch, which begins at a multiple of it: a huge page, where base pages have 4 KiB.
+    /// The size and alignment of a stretch. It is one huge page if base pages have 4 KiB.
     pub const STRETCH_BYTES: usize = 2 << 20;
 
     /// Calls `listen` with the number of the stretch: its address divided by its length.

@@ -7,8 +7,9 @@
 //! reader, and every method that lets memory be freed takes `&mut`. Misuse panics or returns the wrong node, but cannot
 //! corrupt memory. The crate is internal to zkfast: only the items that `zkfast-tree` exports are stable.
 //!
-//! `records` and `version` have the memory layout, `heap` allocates, `table` maps paths to slots, `protocol`
-//! tracks the readers, `retired` frees records, `compact` moves them, and `order` sorts siblings.
+//! A *slot* is the record of one znode, from its creation to its deletion. `records` and `version` have the
+//! memory layout, `heap` allocates, `table` maps paths to slots, `protocol` tracks the readers, `retired`
+//! frees records, `compact` moves them, and `order` sorts siblings.
 //!
 //! A general-purpose map is too slow: a set costs 6-12 us in a persistent map and 2-3 us in a lock-free map with a chain per
 //! key. The goal here is well below 1.5 us.
@@ -36,7 +37,7 @@ mod version;
 
 pub use acl::{AclList, NodeAcl, OPEN_LIST};
 pub use cache_lines::{prefetch, prefetch_bytes, prefetch_next_read, prefetch_next_write};
-pub use compact::{Block, Compacted};
+pub use compact::Compacted;
 pub use growth::GrowthListener;
 pub use heap::{HeapUsage, Release};
 pub use lookup::{Key, PathHasher};
@@ -66,7 +67,8 @@ use zkfast_wire::{StatPersisted, Zxid};
 
 const ROOT: &str = "/";
 
-/// The newest complete state, on a cache line pair of its own: the writer stores it with every transaction.
+/// The zxid of the newest complete state. It has its own pair of cache lines, because each transaction writes
+/// it.
 #[repr(align(128))]
 struct Newest(AtomicI64);
 
@@ -76,7 +78,8 @@ struct Shared {
     table: Table,
     hasher: PathHasher,
     long_values: LongValues,
-    /// Advanced by the writer after it unlinked something; see [`retired`].
+    /// The reclamation epoch. The writer advances it after unlinking records, which it frees in a later
+    /// epoch.
     epoch: AtomicU64,
     root: AtomicPtr<Slot>,
     /// Filled when the writer is dropped before the readers. Never on the request path.
@@ -95,7 +98,7 @@ impl Shared {
         self.epoch.load(Ordering::Relaxed)
     }
 
-    /// Takes a slot out of the table.
+    /// Removes a slot from the table.
     ///
     /// # Safety
     /// Called by the writer, with its `fill`; the slot is in the table.
@@ -129,6 +132,7 @@ pub struct Children {
 /// The writer's handle on the store.
 pub struct Znodes {
     shared: Arc<Shared>,
+    /// The writer's counters for each shard of the table.
     fill: Vec<Fill>,
     retirement: Retirement,
     newest: Zxid,
@@ -218,7 +222,8 @@ impl Znodes {
         NodeMut { znodes: self, slot: root }
     }
 
-    /// Returns an active reader at the newest state. A pinned reader stays there. `core` names it for [`evict`](Self::evict).
+    /// An active reader at the newest state. A pinned reader stays at that view. `core` identifies the reader
+    /// for [`evict`](Self::evict).
     pub fn reading(&mut self, is_pinned: bool, core: Option<u16>) -> ZnodeReader {
         self.sort_new_children();
         let cell = self.retirement.readers.register(self.newest.0, &self.shared.epoch, is_pinned, core);
@@ -240,7 +245,7 @@ impl Znodes {
         self.retirement.readers.count()
     }
 
-    /// Reserves queue space for the deletion of `count` znodes.
+    /// Reserves space in the garbage queue for the deletion of `count` znodes.
     pub fn reserve_retired(&mut self, count: usize) {
         self.retirement.reserve(count);
     }
@@ -253,7 +258,7 @@ impl Znodes {
         self.retirement.begin_change(zxid.0, self.newest.0);
     }
 
-    /// Superseded records that wait for readers.
+    /// The number of replaced or deleted records that are not freed yet.
     #[inline]
     pub fn waiting(&self) -> usize {
         self.retirement.waiting()
@@ -281,7 +286,7 @@ impl Znodes {
         self.retirement.settle(self.newest.0, &self.shared, &mut self.fill);
     }
 
-    /// Sizes the table for `count` nodes, or for those that it has if they are more. The time is linear in their number.
+    /// Sizes the table for `count` nodes, or for its current nodes if they are more. Takes linear time.
     pub fn resize_table(&mut self, count: usize) {
         for shard in (0..table::SHARDS).filter(|shard| !self.shared.table.run_of(*shard).is_empty()) {
             // SAFETY: this is the writer, with its own `fill`, and the shard has a run.
@@ -417,7 +422,7 @@ impl<'a> NodeMut<'a> {
     /// Replaces cversion and pzxid, from `zxid` on.
     pub fn set_children(&mut self, zxid: Zxid, children: Children) {
         self.znodes.begin_change(zxid);
-        let count = self.node().child_count();
+        let count = self.node().num_children();
         self.push_child_stat(self.slot, zxid.0, children, count);
     }
 
@@ -452,15 +457,15 @@ impl<'a> NodeMut<'a> {
         let head = Version::allocate(heap, zxid.0, acl, Changed::initial(czxid, ctime_ms), data);
         let creation = Creation { czxid, ctime_ms, owner, is_loaded: false };
         let child = Slot::allocate(heap, key.path, self.slot.as_ptr(), creation, head);
-        let count = self.node().child_count() + 1;
+        let count = self.node().num_children() + 1;
         self.push_child_stat(self.slot, zxid.0, children, count);
         self.link(key.hash, child);
         // SAFETY: just linked.
         unsafe { NodeRef::new(child, NEWEST) }
     }
 
-    /// Adds a child as a snapshot describes it: visible to every view, with whatever stat it had. Only while a tree is
-    /// built; the child must not exist.
+    /// Adds a child from a snapshot, with its stored stat and visible to every view. Call this only while the
+    /// tree is being loaded. The child must not exist.
     pub fn load_child(
         &mut self,
         key: Key<'_>,
@@ -539,18 +544,19 @@ impl<'a> NodeMut<'a> {
     /// Deletes the node, from `zxid` on, and gives its parent a new pzxid. It has no children and is not the root.
     pub fn delete(mut self, zxid: Zxid, parent_children: Children) {
         self.znodes.begin_change(zxid);
-        assert!(self.node().child_count() == 0, "only a node without children is deleted");
+        assert!(self.node().num_children() == 0, "only a node without children is deleted");
         let parent = NonNull::new(self.slot().parent()).expect("the root is never deleted");
         assert!(!self.slot().is_deleted());
         // SAFETY: a parent is valid while its child is linked.
-        let count = unsafe { NodeRef::new(parent, NEWEST) }.child_count() - 1;
+        let count = unsafe { NodeRef::new(parent, NEWEST) }.num_children() - 1;
         self.push_child_stat(parent, zxid.0, parent_children, count);
         self.uncount_acl();
         self.slot().mark_deleted(zxid);
         self.znodes.count -= 1;
         let is_in_table = self.slot().visible_from() != zxid.0;
         if !is_in_table {
-            // No view sees it. A multi may create and delete one path 15,000 times, and each look-up would pass all of them.
+            // No view sees the node, so remove it now. A multi may create and delete one path 15,000 times,
+            // and each lookup would otherwise probe all those slots.
             // SAFETY: this is the writer, and the slot is in the table.
             unsafe { self.znodes.shared.unindex(&mut self.znodes.fill, self.slot) };
         }

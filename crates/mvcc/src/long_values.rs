@@ -13,7 +13,7 @@ pub(crate) const SHORT_VALUE_BYTES: usize = 1024;
 /// 4 KiB, which stay in the CPU's cache.
 const WORDS: usize = 512;
 
-/// A bit for each class of path hashes. The writer sets a bit before it publishes the value's view.
+/// A Bloom filter with one bit per path. The writer sets the bit before it publishes the value's view.
 #[repr(align(128))]
 pub(crate) struct LongValues([AtomicU64; WORDS]);
 
@@ -23,11 +23,11 @@ impl LongValues {
     }
 
     #[inline]
-    fn place(&self, hash: u64) -> (&AtomicU64, u64) {
+    fn word_and_bit(&self, hash: u64) -> (&AtomicU64, u64) {
         (&self.0[(hash / 64) as usize % WORDS], 1 << (hash % 64))
     }
 
-    /// Records a new value. `hash` returns that of its path.
+    /// Records a new value if it is long. `hash` computes the hash of its path.
     #[inline(always)]
     pub(crate) fn note(&self, data: Option<&[u8]>, hash: impl FnOnce() -> u64) {
         if data.is_some_and(|data| data.len() > SHORT_VALUE_BYTES) {
@@ -38,7 +38,7 @@ impl LongValues {
     fn insert(&self, hash: u64) {
         // A store of a bit that is set already would take the cache line from all readers.
         if !self.may_contain(hash) {
-            let (word, bit) = self.place(hash);
+            let (word, bit) = self.word_and_bit(hash);
             word.fetch_or(bit, Relaxed);
         }
     }
@@ -46,7 +46,7 @@ impl LongValues {
     /// False if no value of this path has been long.
     #[inline]
     pub(crate) fn may_contain(&self, hash: u64) -> bool {
-        let (word, bit) = self.place(hash);
+        let (word, bit) = self.word_and_bit(hash);
         word.load(Relaxed) & bit != 0
     }
 }

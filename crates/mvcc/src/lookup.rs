@@ -1,4 +1,5 @@
-//! From a path to its znode, for the writer.
+//! Path hashes, and the writer's lookups of a znode by its path. A [`Bookmark`] remembers where a lookup
+//! found a znode, so that a later one can skip the table.
 
 use crate::{
     Bookmark, NodeMut, NodeRef, Znodes,
@@ -50,7 +51,7 @@ impl Znodes {
         self.node_at(key, None)
     }
 
-    /// The same, but a valid bookmark for this path saves the look-up.
+    /// Like [`node`](Self::node), but a valid bookmark for this path saves the lookup.
     #[inline(always)]
     pub fn node_at(&self, key: Key<'_>, bookmark: Option<Bookmark>) -> Option<NodeRef<'_>> {
         // SAFETY: this is the writer. `NEWEST` sees the head of each chain, which is never freed while linked; nothing
@@ -58,7 +59,7 @@ impl Znodes {
         self.slot(key, bookmark).map(|slot| unsafe { NodeRef::new(slot, NEWEST) })
     }
 
-    /// The same, with a bookmark for the next look-up.
+    /// Like [`node_at`](Self::node_at), and also returns a bookmark for the next lookup.
     #[inline(always)]
     pub fn node_and_bookmark(
         &self,
@@ -66,7 +67,7 @@ impl Znodes {
         bookmark: Option<Bookmark>,
     ) -> Option<(NodeRef<'_>, Bookmark)> {
         // A valid bookmark is returned unchanged: only a look-up proves that the slot is in the shard of `key`.
-        let (slot, bookmark) = match self.marked(bookmark).zip(bookmark) {
+        let (slot, bookmark) = match self.bookmarked_slot(bookmark).zip(bookmark) {
             Some(marked) => marked,
             None => self.slot(key, None).map(|slot| (slot, Bookmark::new(&self.fill, key.hash, slot)))?,
         };
@@ -80,21 +81,21 @@ impl Znodes {
         self.node_mut_at(key, None)
     }
 
-    /// The same, but a valid bookmark for this path saves the look-up.
+    /// Like [`node_mut`](Self::node_mut), but a valid bookmark for this path saves the lookup.
     #[inline(always)]
     pub fn node_mut_at(&mut self, key: Key<'_>, bookmark: Option<Bookmark>) -> Option<NodeMut<'_>> {
         self.slot(key, bookmark).map(|slot| NodeMut { znodes: self, slot })
     }
 
     #[inline(always)]
-    fn marked(&self, bookmark: Option<Bookmark>) -> Option<NonNull<Slot>> {
+    fn bookmarked_slot(&self, bookmark: Option<Bookmark>) -> Option<NonNull<Slot>> {
         // SAFETY: a slot in the table is valid.
         bookmark?.slot(&self.fill).filter(|slot| !unsafe { slot.as_ref() }.is_deleted())
     }
 
     #[inline(always)]
     fn slot(&self, key: Key<'_>, bookmark: Option<Bookmark>) -> Option<NonNull<Slot>> {
-        if let Some(slot) = self.marked(bookmark) {
+        if let Some(slot) = self.bookmarked_slot(bookmark) {
             return Some(slot);
         }
         // SAFETY: this is the writer.

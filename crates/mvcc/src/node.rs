@@ -1,4 +1,7 @@
 //! A znode as one view sees it, and walks over its children.
+//!
+//! The safety comments refer to *quiescent points*, at which a reader holds no references
+//! ([`crate::protocol`]).
 
 use crate::{
     AclList, Children, Owner, ROOT,
@@ -93,12 +96,12 @@ impl<'a> NodeRef<'a> {
         unsafe { records::persisted(self.slot.as_ptr(), self.version, self.child_stat()) }
     }
 
-    /// The stat as clients see it (J10): cversion counts creations and deletions (T9), only a session shows as owner
-    /// (T16).
+    /// The stat as clients see it (J10): cversion counts creations and deletions (T9), and only a session
+    /// appears as the owner (T16).
     #[inline(always)]
     pub fn stat(&self) -> Stat {
         let stored = self.persisted();
-        let num_children = self.child_count();
+        let num_children = self.num_children();
         Stat {
             czxid: stored.czxid,
             mzxid: stored.mzxid,
@@ -112,12 +115,6 @@ impl<'a> NodeRef<'a> {
             num_children,
             pzxid: stored.pzxid,
         }
-    }
-
-    /// Number of children.
-    #[inline]
-    pub fn num_children(&self) -> i32 {
-        self.child_count()
     }
 
     /// The nodes below this one, each parent before its children.
@@ -152,13 +149,13 @@ impl<'a> NodeRef<'a> {
         unsafe { Slot::owner(self.slot.as_ptr()) }
     }
 
-    /// The node's term in the digest of the newest state, regardless of this view.
+    /// The node's CRC in the digest of the newest state, regardless of this view.
     #[inline]
     pub fn crc(&self) -> u32 {
         self.slot().crc()
     }
 
-    /// Stores the node's term in the digest. For the writer only.
+    /// Stores the node's CRC. Only the writer may call this.
     #[inline]
     pub fn set_crc(&self, crc: u32) {
         self.slot().set_crc(crc);
@@ -176,7 +173,7 @@ impl<'a> NodeRef<'a> {
 
     /// Number of children.
     #[inline]
-    pub fn child_count(&self) -> i32 {
+    pub fn num_children(&self) -> i32 {
         // SAFETY: guaranteed by the caller of `new`.
         unsafe { self.child_stat().as_ref() }.map_or(0, |child_stat| child_stat.children)
     }

@@ -35,7 +35,7 @@ impl Znodes {
         }
     }
 
-    /// Precedes whatever lets a reader see new children, or moves or frees a slot.
+    /// Sorts the noted children. Call this before a reader can see them, and before moving or freeing a slot.
     #[inline]
     pub(crate) fn sort_new_children(&mut self) {
         if !self.unsorted.is_empty() {

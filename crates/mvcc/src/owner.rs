@@ -6,6 +6,7 @@ use zkfast_wire::SessionId;
 pub const CONTAINER_OWNER: i64 = i64::MIN;
 /// The longest time to live, in milliseconds: 40 bits (T18).
 pub const TTL_MS_MAX: i64 = (1 << 40) - 1;
+/// An extended owner has 0xff in its top byte, and then 16 bits for its type, which is 0 for a TTL.
 const EXTENDED_MASK: i64 = 0xff_u64.wrapping_shl(56) as i64;
 const EXTENDED_TYPE_MASK: i64 = 0x00ff_ff00_0000_0000;
 
@@ -18,12 +19,13 @@ pub enum Owner {
     Session(SessionId),
     /// A container: may be deleted once it has no children left.
     Container,
-    /// May be deleted when it has no children and was not set for so many milliseconds.
+    /// A TTL node: may be deleted when it has no children and was not set for this many milliseconds.
     Ttl(i64),
 }
 
 impl Owner {
-    /// Reads the stored form. Without extended types even 0xff... is an ephemeral's session, as in Java.
+    /// Decodes the stored form. Without extended types, an owner that begins with 0xff is a session, as in
+    /// Java.
     #[inline]
     pub fn decode(stored: i64, extended_types: bool) -> Self {
         if extended_types && stored & EXTENDED_MASK == EXTENDED_MASK && stored & EXTENDED_TYPE_MASK == 0 {

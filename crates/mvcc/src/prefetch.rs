@@ -1,4 +1,4 @@
-//! Records are fetched into the caches ahead of their use.
+//! Prefetches the records of znodes into the CPU's caches.
 //!
 //! Records are prefetched in groups, each stage in a tight loop of its own. A prefetch that misses the TLB
 //! blocks the CPU until the page tables are walked, which takes over 100 ns in a virtual machine. These walks
@@ -12,7 +12,7 @@ use crate::{
 };
 use std::ptr;
 
-/// Look-ups prepared side by side: about as many misses as a core can have under way.
+/// The lookups that are prefetched together: about as many cache misses as a CPU core can have in flight.
 const PREFETCH_MAX: usize = 32;
 
 /// Prefetches a slot with a path of ordinary length, or a version with a short value.
@@ -21,7 +21,7 @@ fn prefetch_record<T>(record: *const T) {
     [0, 64, 128].into_iter().for_each(|offset| prefetch(record.wrapping_byte_add(offset)));
 }
 
-/// The same for a version without its data, which may lie across two lines.
+/// Prefetches a version without its data. Even that part may span two cache lines.
 #[inline(always)]
 pub(crate) fn prefetch_header(version: *const Version) {
     prefetch(version);
@@ -88,8 +88,8 @@ impl Znodes {
         unsafe { self.shared.prefetch(hashes, Wanted::Stat) }
     }
 
-    /// Prefetches up to 32 nodes that were found before. For a hash without a valid bookmark, only its place
-    /// in the table is prefetched.
+    /// Prefetches up to 32 nodes by their bookmarks. Without a valid bookmark, prefetches only the table
+    /// entry.
     #[inline(never)]
     pub fn prefetch_marked(&self, nodes: impl Iterator<Item = (u64, Option<Bookmark>)>) {
         let slots = nodes.filter_map(|(hash, bookmark)| {
@@ -103,13 +103,10 @@ impl Znodes {
         unsafe { prefetch_nodes(slots, Wanted::Stat) }
     }
 
-    /// Fetches a slot that was found before, or else the place of its path in the table.
+    /// Prefetches only the table entry of the path with this hash.
     #[inline]
-    pub fn prefetch_slot(&self, hash: u64, bookmark: Option<Bookmark>) {
-        match bookmark {
-            Some(bookmark) => prefetch_record(bookmark.address()),
-            None => self.shared.table.prefetch_entry(hash),
-        }
+    pub fn prefetch_entry(&self, hash: u64) {
+        self.shared.table.prefetch_entry(hash);
     }
 }
 
@@ -137,9 +134,9 @@ impl NodeRef<'_> {
 }
 
 impl Shared {
-    /// Prefetches what the next look-ups of the paths with these hashes will touch. The three steps of a look-up,
-    /// entry, slot, version, are each a cache miss and depend on one another; done for many paths side by side, the misses
-    /// overlap. That pays with a thousand znodes already.
+    /// Prefetches the memory for lookups of the paths with these hashes. A lookup has three dependent cache
+    /// misses: the table entry, the slot and the version. Taking each step for many paths at once overlaps
+    /// the misses, which pays off from 1,000 znodes on.
     ///
     /// # Safety
     /// The caller is the writer, or a reader between two quiescent points.

@@ -14,9 +14,9 @@
 use crate::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering, fence};
 use std::sync::Arc;
 
-/// In place of an epoch: the reader is idle.
+/// A marker in `ReaderCell::epoch`: the reader is idle.
 const IDLE: u64 = u64::MAX - 1;
-/// In place of an epoch: the reader is evicted.
+/// A marker in `ReaderCell::epoch`: the reader is evicted.
 const EVICTED: u64 = u64::MAX;
 
 /// The state that one reader publishes. It has its own pair of cache lines, because its core writes it once a turn.
@@ -25,9 +25,9 @@ pub(crate) struct ReaderCell {
     view: AtomicI64,
     epoch: AtomicU64,
     is_dropped: AtomicBool,
-    is_pinned: bool,
-    /// Numbers the pins of a store from 1. `None` for other readers, and once the numbers are used up.
-    pin_id: Option<u32>,
+    pub(crate) is_pinned: bool,
+    /// Numbers the pinned readers, or *pins*, from 1. `None` for other readers, and once the numbers run out.
+    pub(crate) pin_id: Option<u32>,
     /// The bytes of the old records that this pin sees. Only the writer changes it.
     retained_bytes: AtomicU64,
     /// The part of its work that this pin has done, as the bits of an `f32`. Only the reader changes it.
@@ -72,16 +72,6 @@ impl ReaderCell {
         self.is_dropped.store(true, Ordering::Release);
     }
 
-    #[inline]
-    pub(crate) fn is_pinned(&self) -> bool {
-        self.is_pinned
-    }
-
-    #[inline]
-    pub(crate) fn pin_id(&self) -> Option<u32> {
-        self.pin_id
-    }
-
     pub(crate) fn make_optional(&self) {
         self.is_optional.store(true, Ordering::Relaxed);
     }
@@ -113,7 +103,7 @@ impl ReaderCell {
     }
 }
 
-/// The writer's view of a pinned reader.
+/// The writer's handle on a pinned reader.
 #[derive(Clone, Copy)]
 pub struct Pin<'a>(&'a ReaderCell);
 
@@ -138,12 +128,12 @@ impl Pin<'_> {
         f32::from_bits(self.0.progress.load(Ordering::Relaxed))
     }
 
-    /// Tells the reader that writes wait for it.
+    /// Signals the reader that writes wait for it, so that it must not pause.
     pub fn hurry(self) {
         self.0.is_hurried.store(true, Ordering::Relaxed);
     }
 
-    /// Tells the reader to stop. It is evicted as soon as the writer finds it idle.
+    /// Signals the reader to stop. It is evicted as soon as the writer finds it idle.
     pub fn cancel(self) {
         self.0.is_cancelled.store(true, Ordering::Relaxed);
     }

@@ -11,7 +11,7 @@ use std::{
 };
 use zkfast_wire::Zxid;
 
-/// In place of a view: none is held.
+/// The value of `held` while no view is held.
 const NOT_HELD: Zxid = Zxid(i64::MAX);
 
 /// Reads the store at a view. Methods that read or publish panic while the reader is idle.
@@ -21,7 +21,7 @@ pub struct ZnodeReader {
     view: Zxid,
     /// An older view that stays readable.
     held: Zxid,
-    /// The store is known to be complete up to here.
+    /// The newest published zxid that this reader has loaded. It saves reading the writer's cache line.
     complete: Zxid,
     /// False while the reader is idle or evicted.
     is_active: bool,
@@ -44,7 +44,7 @@ impl ZnodeReader {
     #[inline]
     pub fn set_view(&mut self, view: Zxid) {
         assert!(view >= self.view, "a view never goes back");
-        assert!(!self.cell.is_pinned() || view == self.view, "a pinned view cannot move");
+        assert!(!self.cell.is_pinned || view == self.view, "a pinned view cannot move");
         // A reader ahead of the writer could hold a version that the writer is just superseding and about to free.
         if view > self.complete {
             self.complete = Zxid(self.shared.newest.0.load(Ordering::Acquire));
@@ -59,7 +59,8 @@ impl ZnodeReader {
         self.is_active
     }
 
-    /// Holds nothing but the view until [`activate`](Self::activate), so that the writer need not wait for this reader.
+    /// Makes the reader idle until [`activate`](Self::activate): it keeps its view, but the writer need not
+    /// wait for it.
     #[inline]
     pub fn idle(&mut self) {
         assert!(self.is_active, "the reader is already idle");
@@ -76,7 +77,7 @@ impl ZnodeReader {
         self.is_active
     }
 
-    /// Declares that the server can do without this pinned reader: see [`Pin::is_optional`](crate::Pin::is_optional).
+    /// Declares that the server may cancel this pinned reader instead of slowing writes for it.
     pub fn make_optional(&self) {
         self.cell.make_optional();
     }
@@ -97,7 +98,7 @@ impl ZnodeReader {
         self.cell.is_cancelled()
     }
 
-    /// Lets the writer free what is older than the view and what was unlinked.
+    /// A quiescent point: lets the writer free unlinked records, and versions that only older views see.
     #[inline]
     pub fn publish(&mut self) {
         assert!(self.is_active, "an idle reader cannot publish");
@@ -108,7 +109,7 @@ impl ZnodeReader {
     /// data. A later look-up of the node may panic. A walk can still continue below and after it.
     #[inline]
     pub fn pass(&self, node: NodeRef<'_>) {
-        if let Some(id) = self.cell.pin_id() {
+        if let Some(id) = self.cell.pin_id {
             node.slot().mark_passed(id);
         }
     }
@@ -125,7 +126,7 @@ impl ZnodeReader {
         self.find(key.hash, key.path.as_bytes())
     }
 
-    /// The same by bytes that need not be text.
+    /// Like [`node`](Self::node), for a path that need not be UTF-8.
     #[inline]
     pub fn node_named(&self, path: &[u8]) -> Option<NodeRef<'_>> {
         self.find(self.shared.hash(path), path)
@@ -163,7 +164,7 @@ impl ZnodeReader {
     pub fn root(&self) -> NodeRef<'_> {
         assert!(self.is_active, "an idle reader cannot read");
         let root = NonNull::new(self.shared.root.load(Ordering::Acquire)).expect("there is always a root");
-        // SAFETY: the same; the root is never deleted.
+        // SAFETY: as in `find`; the root is never deleted.
         unsafe { NodeRef::new(root, self.view.0) }
     }
 
@@ -173,7 +174,7 @@ impl ZnodeReader {
         self.view.min(self.held)
     }
 
-    /// Keeps `view` readable from now on, or none.
+    /// Keeps `view` readable from now on. `None` releases the held view.
     pub fn hold(&mut self, view: Option<Zxid>) {
         let is_readable = |view| (self.lowest_view()..=self.view).contains(&view);
         assert!(view.is_none_or(is_readable), "only a view that is still readable can be held");
@@ -189,7 +190,7 @@ impl ZnodeReader {
         self.children_at(self.held, parent, after)
     }
 
-    /// The same at any view from the held one up to the reader's own.
+    /// Like [`held_children`](Self::held_children), at any view from the held one up to the reader's own.
     pub fn children_at(
         &self,
         view: Zxid,

@@ -1,4 +1,4 @@
-//! The records that znodes are made of, as they lie in memory.
+//! The memory layout of znodes: the records `Slot` and `ChildStat`.
 //!
 //! ```text
 //! Slot  88 bytes + path        one incarnation of a path, from its creation to its deletion
@@ -13,9 +13,9 @@
 //! table. An owner adds 8 bytes to a slot.
 //!
 //! # Access rules
-//! The writer alone creates, links, unlinks and frees. What readers can reach is immutable after it was linked, or
-//! atomic, or (`previous`) never read by them. A record is freed only when no reader can reach it any more: see
-//! [`super::retired`].
+//! Only the writer creates, links, unlinks and frees records. A field that readers access is atomic, or
+//! immutable once the record is linked. They never read `previous`. A record is freed only when no reader can
+//! reach it any more ([`super::retired`]).
 
 use crate::{
     NodeAcl,
@@ -32,16 +32,16 @@ use zkfast_wire::{SessionId, StatPersisted, Zxid};
 
 /// `deleted_at` of a node that is not deleted.
 pub(crate) const NOT_DELETED: i64 = i64::MAX;
-/// The view of the writer itself: whatever is newest.
+/// The writer's own view, which sees every change.
 pub(crate) const NEWEST: i64 = i64::MAX - 1;
 
 /// Slots lie on 16-byte boundaries: the path table keeps hash bits where an address has zeros.
 pub(crate) const SLOT_ALIGN: usize = 16;
-/// Bit of `name_offset` that marks a slot loaded from a snapshot, which no view is too old for.
+/// A flag in `name_offset_and_flags`: the slot came from a snapshot, and every view sees it.
 const LOADED: u32 = 1 << 31;
-/// Bit of `name_offset` that marks an ephemeral: what an owner means depends on the server's settings (T18), once.
+/// A flag: the owner is a session. That depends on the server's settings (T18), so it is decided at creation.
 const EPHEMERAL: u32 = 1 << 30;
-/// Bit of `name_offset` that marks a node whose stored owner is not 0: it lies after the path.
+/// A flag: the stored owner is not 0, and follows the path.
 const OWNED: u32 = 1 << 29;
 
 /// One incarnation of a path. The path's bytes follow the struct, and those of the owner follow the path.
@@ -61,7 +61,7 @@ pub(crate) struct Slot {
     /// Null for the root. A parent outlives its children: see the order rule in [`crate::retired`].
     parent: AtomicPtr<Slot>,
     ctime_ms: i64,
-    /// The node's term in the tree's digest. Only the writer uses it.
+    /// The node's CRC in the tree's digest. Only the writer uses it.
     crc: AtomicU32,
     /// The last pinned reader that has [passed](crate::ZnodeReader::pass) the node, or 0.
     passed_by: AtomicU32,
@@ -217,7 +217,8 @@ impl Slot {
         Self::block_bytes(self.path_bytes as usize, self.name_offset_and_flags)
     }
 
-    /// Whether this slot, which is `top` or lies below it, lies below it. Addresses cannot tell: either may have been moved.
+    /// Whether this slot is not `top`, given that it is in `top`'s subtree. Addresses cannot be compared,
+    /// because compaction may have moved either slot.
     #[inline]
     pub(crate) fn is_below(&self, top: &Self) -> bool {
         self.path_bytes > top.path_bytes
@@ -251,7 +252,7 @@ impl Slot {
         }
     }
 
-    /// The same for the newest child stat.
+    /// Like [`Slot::move_version`], for the newest child stat.
     ///
     /// # Safety
     /// As for [`Slot::move_version`], and the slot has a child stat.
@@ -369,7 +370,7 @@ impl Slot {
         self.crc.store(crc, Ordering::Relaxed);
     }
 
-    /// Release: the reader has found its version before the writer unlinks that.
+    /// The Release store orders the reader's read of its version before the writer's unlinking of it.
     #[inline]
     pub(crate) fn mark_passed(&self, pin_id: u32) {
         self.passed_by.store(pin_id, Ordering::Release);
@@ -416,7 +417,7 @@ impl Slot {
         self.deleted_at.load(Ordering::Relaxed) != NOT_DELETED
     }
 
-    /// Puts `version` in front of the chain; returns what it supersedes.
+    /// Puts `version` at the head of the chain. Returns the previous head.
     #[inline]
     pub(crate) fn push_version(&self, version: NonNull<Version>) -> *mut Version {
         let older = self.head.load(Ordering::Relaxed);
@@ -426,7 +427,8 @@ impl Slot {
         older
     }
 
-    /// Puts `child stat` in front of the chain; returns what it supersedes, which may be null.
+    /// Puts `child_stat` at the head of the chain. Returns the previous head, which may be null, and the new
+    /// one.
     pub(crate) fn push_child_stat(
         &self,
         heap: &mut Heap,
@@ -499,7 +501,7 @@ impl Slot {
         }
     }
 
-    /// The key by which siblings are sorted: see [`crate::order`].
+    /// The key by which siblings are sorted: the czxid, and then the path.
     ///
     /// # Safety
     /// As for [`Slot::path`].
@@ -572,8 +574,8 @@ impl Slot {
         child_stat
     }
 
-    /// Changes the newest child stat in place if transaction `zxid` made it; whether it did. So a transaction that changes a million
-    /// children retires one child stat.
+    /// Changes the newest child stat in place if transaction `zxid` created it, and returns whether it did.
+    /// So a transaction that changes a million children retires only one child stat.
     ///
     /// # Safety
     /// The caller is the writer, and every view is below `zxid`.
@@ -592,10 +594,11 @@ impl Slot {
     }
 }
 
-/// Puts a stat together.
+/// Assembles a znode's stored stat from its records.
 ///
 /// # Safety
-/// `slot` came from [`Slot::allocate`], `version` and `child stat` (which may be null) are records of it, and none is freed.
+/// `slot` came from [`Slot::allocate`]. `version` and `child_stat`, which may be null, are its records. None
+/// of them is freed.
 #[inline(always)]
 pub(crate) unsafe fn persisted(
     slot: *const Slot,

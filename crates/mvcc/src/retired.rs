@@ -1,8 +1,9 @@
 //! Garbage collection: when superseded versions and deleted slots are unlinked and freed.
 //!
-//! A retired record is visible to the views `from..until`. Once every unpinned reader has reached `until`, the record is
-//! *examined*: it is kept if a pinned reader sees it, and released otherwise. A released record that a reader may still
-//! traverse is unlinked first, and freed after every reader has passed a quiescent point (see [`crate::protocol`]).
+//! A superseded or deleted record is *retired*, and visible to the views `from..until`. Once every unpinned
+//! reader has reached `until`, the record is *examined*: it is *kept* if a pinned reader (a *pin*) sees it,
+//! and *released* otherwise. A released record that a reader may still traverse is unlinked first, and freed
+//! after every reader has passed a quiescent point (see [`crate::protocol`]).
 //!
 //! # The order rule
 //! **A record is released only if every record retired before it has been released or is visible to a current pin.**
@@ -44,15 +45,18 @@ use std::{
 
 /// Retired records, or transactions that retire none, between two scans of the readers. A scan fetches one cache line per core.
 const SCAN_INTERVAL: usize = 64;
-/// The same between two rounds of freeing. Starting a round costs as much as freeing two records.
+/// Retired records, or transactions, between two rounds of freeing. Starting a round costs as much as freeing
+/// two.
 const FREED_TOGETHER: usize = 16;
-/// Queues that a record passes before it is freed: retired, kept, unlinked.
+/// The queues that a record can pass before it is freed: retired, kept, unlinked. Work is counted in *moves*
+/// of one record out of a queue.
 const QUEUES: usize = 3;
 /// Additional moves between queues per transaction. They reduce a backlog, and pay for examining records again.
 const EXTRA_MOVES: usize = 5;
 /// Bytes of new paths and data for which a transaction makes one more move: less than the smallest record takes.
 const BYTES_PER_MOVE: usize = 64;
-/// Bytes of them that count as one record towards the next scan, so that large values are freed early.
+/// This many bytes of new paths and data count as one record towards the next scan, so that large values are
+/// freed early.
 const BYTES_PER_SCAN_STEP: usize = 4096;
 /// Entries that an empty queue keeps memory for.
 const QUEUE_CAPACITY_KEPT: usize = 1 << 14;
@@ -205,8 +209,9 @@ pub(crate) struct Retirement {
     until: i64,
     /// Records that waited at the end of the last round of freeing.
     waited: usize,
-    /// Transactions since then.
-    unpaid_steps: usize,
+    /// The number of transactions since that round.
+    transactions: usize,
+    /// The number of records until the next scan of the readers.
     until_scan: usize,
     /// Bytes of paths and data that were allocated since the last round of freeing.
     allocated: usize,
@@ -223,7 +228,7 @@ impl Retirement {
             ended_pin: i64::MAX,
             until: i64::MIN,
             waited: 0,
-            unpaid_steps: 0,
+            transactions: 0,
             until_scan: SCAN_INTERVAL,
             allocated: 0,
         }
@@ -310,7 +315,7 @@ impl Retirement {
         self.unlinked.front().is_none_or(|(oldest, _)| *oldest > epoch)
     }
 
-    /// Whether no retired record belongs to the chains of this linked slot. May be false although there is none.
+    /// Whether no retired record belongs to the chains of this linked slot. It may return false needlessly.
     ///
     /// An older record is reachable from the head until it is released, and its `until` is at most the head's zxid + 1. The queues
     /// are in the order of `until`.
@@ -329,8 +334,8 @@ impl Retirement {
     /// Called after each transaction: frees in proportion to what it retired. `newest` is its zxid.
     #[inline]
     pub(crate) fn step(&mut self, newest: i64, shared: &Shared, fill: &mut [Fill]) {
-        self.unpaid_steps += 1;
-        let retired = (self.waiting() - self.waited).max(self.unpaid_steps);
+        self.transactions += 1;
+        let retired = (self.waiting() - self.waited).max(self.transactions);
         if retired + self.allocated / BYTES_PER_SCAN_STEP >= FREED_TOGETHER {
             self.collect(retired, newest, shared, fill);
         }
@@ -343,8 +348,8 @@ impl Retirement {
             self.until_scan = SCAN_INTERVAL;
             self.scan(newest, shared);
         }
-        let steps = std::mem::take(&mut self.unpaid_steps);
-        self.free_some(QUEUES * retired + allocated / BYTES_PER_MOVE + EXTRA_MOVES * steps, shared, fill);
+        let count = std::mem::take(&mut self.transactions);
+        self.free_some(QUEUES * retired + allocated / BYTES_PER_MOVE + EXTRA_MOVES * count, shared, fill);
     }
 
     /// Makes at most `limit` moves between queues, and returns their number.
@@ -503,7 +508,8 @@ impl Leftovers {
         self.readers.count() > 0
     }
 
-    /// Frees them, and the table's records. Records own ACLs and huge values outside the heap.
+    /// Frees these records and those in the table one by one, because they own memory outside the heap: ACLs
+    /// and huge values.
     ///
     /// # Safety
     /// The table belongs to the same store, in which no reader may read any more.

@@ -1,13 +1,13 @@
-//! Path to slot: an open-addressing table in 1,024 shards that grow one at a time.
+//! Maps paths to slots: an open-addressing hash table in 1,024 shards that grow one at a time.
 //!
-//! A shard is a run of 8-byte entries. An entry holds a slot's address and 20 bits of its path's hash, and those bits
-//! are all that is needed to place it again: a shard grows by reading its old run and writing a new one, without
-//! touching a single slot. At a million znodes that is about a thousand entries, 8 kB, a few microseconds, now and
-//! then: there is no pause at any size. Shards grow by a quarter, so the table takes about 10 bytes per znode.
+//! A shard's array of 8-byte entries is its *run*. An entry holds a slot's address and a *tag*, 20 bits of
+//! its path's hash. The tag is enough to place the entry again, so a shard grows without reading any slot. At
+//! a million znodes, that copies about 1,000 entries (8 kB) in a few microseconds, so the table never causes
+//! a pause. Shards grow by 25 %, so the table takes about 10 bytes per znode.
 //!
-//! Readers probe while the writer inserts, removes and grows: entries are atomic words, an entry never moves within
-//! its run, and a superseded run is freed only after every reader passed a quiescent point (see [`super::retired`]).
-//! Several incarnations of a path may stand in a shard; the reader's view picks the one that it sees.
+//! Readers probe while the writer inserts, removes and grows. Entries are atomic, and never move within their
+//! run. An old run is freed only after every reader has passed a quiescent point (see [`super::retired`]). A
+//! shard may hold several slots of one path, of which a reader's view sees at most one.
 //!
 //! `tests/loom` compiles this file with its own atomics, heap and slots, and with few shards for speed.
 
@@ -20,11 +20,11 @@ use std::ptr::{self, NonNull};
 
 const SHARD_BITS: u32 = if cfg!(loom) { 1 } else { 10 };
 pub(crate) const SHARDS: usize = 1 << SHARD_BITS;
-/// Bits of the hash that an entry keeps. They are spread over the run in order, so a run of up to 2^20 entries works.
+/// The tag scales to the position in the run at which a probe starts, so a run can have 2^20 entries.
 const TAG_BITS: u32 = 20;
-/// Runs are this many entries long or a multiple of it: two cache lines.
+/// The length of a run is a multiple of this many entries, which fill two cache lines.
 const UNIT: usize = 16;
-/// A run of so many units does not shrink: 512 KiB for the whole table.
+/// A run of up to this many units does not shrink: 512 KiB for the whole table.
 const UNITS_KEPT: usize = 4;
 /// Bits of an address that are not zero: 48 bits of user space, on 16-byte boundaries.
 const ADDRESS_BITS: u32 = 48;
@@ -35,7 +35,7 @@ const EMPTY: u64 = 0;
 /// A removed entry. Probes continue past it.
 const TOMBSTONE: u64 = 1;
 
-/// The part that readers share.
+/// The part of the table that readers share. The writer keeps a [`Fill`] for each shard beside it.
 pub(crate) struct Table {
     /// Per shard: address of the run in the high 48 bits, its length in units in the low 16. 0: no run yet.
     runs: Box<[AtomicU64]>,
@@ -84,7 +84,7 @@ pub struct Bookmark {
 
 // SAFETY: it is an address, which only the writer follows, on whichever thread that runs.
 unsafe impl Send for Bookmark {}
-// SAFETY: the same.
+// SAFETY: as for `Send`.
 unsafe impl Sync for Bookmark {}
 
 impl Bookmark {
@@ -95,23 +95,18 @@ impl Bookmark {
         Self { slot, stamp: fill[shard].generation << SHARD_BITS | shard as u64 }
     }
 
-    /// The slot, if it is sure to be in the table still: none has left its shard since. A slot is freed only after it has left.
+    /// The slot, if no slot has left its shard since the bookmark was made. A slot is freed only after it has
+    /// left.
     #[inline]
     pub(crate) fn slot(self, fill: &[Fill]) -> Option<NonNull<Slot>> {
         (fill[self.stamp as usize % SHARDS].generation == self.stamp >> SHARD_BITS).then_some(self.slot)
-    }
-
-    /// Where the slot was: for prefetching alone.
-    #[inline]
-    pub(crate) fn address(self) -> *const Slot {
-        self.slot.as_ptr()
     }
 }
 
 /// A run that was superseded: free it once no reader can be probing it.
 pub(crate) struct OldRun(u64);
 
-/// Where a path belongs.
+/// The shard and the tag of a path's hash.
 #[derive(Clone, Copy)]
 struct Place {
     shard: usize,
@@ -147,6 +142,7 @@ const fn run_bytes(units: usize) -> usize {
     units * UNIT * size_of::<AtomicU64>()
 }
 
+/// The start of a run, and its length in units.
 #[inline]
 fn run_parts(run: u64) -> (*mut AtomicU64, usize) {
     (ptr::with_exposed_provenance_mut((run >> 16) as usize), (run & 0xffff) as usize)
@@ -163,6 +159,7 @@ unsafe fn entries<'a>(run: u64) -> &'a [AtomicU64] {
     unsafe { std::slice::from_raw_parts(start, units * UNIT) }
 }
 
+/// The index at which the probe for a tag starts.
 #[inline]
 fn home(tag: u64, length: usize) -> usize {
     ((tag * length as u64) >> TAG_BITS) as usize
@@ -265,7 +262,7 @@ impl Table {
         let mut run = self.runs[shard].load(Ordering::Relaxed);
         let (_, units) = run_parts(run);
         let mut old = None;
-        // At most seven eighths are used, so that a probe ends soon and always.
+        // At most 7/8 of the entries are used, so that every probe soon reaches an empty one.
         if (fill.used as usize + 1) * 8 > units * UNIT * 7 {
             // SAFETY: the writer alone replaces runs.
             let grown = unsafe { Self::grow(heap, run, fill.live as usize) };
@@ -319,7 +316,7 @@ impl Table {
             entries[at].store(TOMBSTONE, Ordering::Release);
             return;
         }
-        // Nothing was placed past this entry, nor past the tombstones right before it: they become empty.
+        // No probe continues past this entry, or past the tombstones just before it, so they become empty.
         loop {
             entries[at].store(EMPTY, Ordering::Release);
             fill.used -= 1;
@@ -347,7 +344,8 @@ impl Table {
         is_sparse.then(|| unsafe { self.renew(heap, fill, shard, 0) })
     }
 
-    /// Replaces a shard's run by a new one that suits its entries, or `expected` ones if those are more. Returns the run to free later.
+    /// Replaces a shard's run by one sized for its entries, or for `expected` entries if that is more.
+    /// Returns the run to free later.
     ///
     /// # Safety
     /// Called by the writer, with its `fill`; the shard has a run.
@@ -402,7 +400,7 @@ impl Table {
         fill[shard].invalidate_bookmarks();
     }
 
-    /// A new run with the live entries of `run` and room for a third more.
+    /// A new run with the live entries of `run`. It is about 11/16 full with `live` entries.
     ///
     /// # Safety
     /// `run` is 0 or valid.

@@ -21,7 +21,7 @@ use std::{
 };
 use zkfast_wire::{Acl, StatPersisted, Zxid};
 
-/// The zxid of what came from a snapshot: visible to every view.
+/// The first view of a version that came from a snapshot: every view sees it.
 pub(crate) const ALL_VIEWS: i64 = i64::MIN;
 
 /// The header of a version's block.
@@ -52,7 +52,7 @@ const LOADED: u32 = 1 << 30;
 const HAS_ACL: u32 = 1 << 29;
 const LENGTH: u32 = HAS_ACL - 1;
 
-/// The fields that only a znode whose ACL was set, or one that the server maintains, needs.
+/// Stat fields that a version stores only if its aversion is not 0, or the server has rewritten its data.
 #[repr(C, packed)]
 #[derive(Clone, Copy)]
 struct Extension {
@@ -60,7 +60,7 @@ struct Extension {
     aversion: i32,
 }
 
-/// In place of a length: the data is null.
+/// The length that marks null data.
 const NULL: u32 = LENGTH;
 
 /// The stat fields that setData and setACL change.
@@ -130,7 +130,6 @@ impl Version {
         block
     }
 
-    /// Frees a version.
     ///
     /// # Safety
     /// `version` came from [`Version::allocate`] with this heap, is freed once, and is unreachable.
@@ -145,7 +144,7 @@ impl Version {
         }
     }
 
-    /// The transaction that made it, or [`ALL_VIEWS`].
+    /// The transaction that created the version, or [`ALL_VIEWS`].
     #[inline]
     pub(crate) fn zxid(&self) -> i64 {
         if self.length_and_flags & LOADED == 0 { self.zxid } else { ALL_VIEWS }
@@ -157,7 +156,7 @@ impl Version {
         self.zxid > view && self.length_and_flags & LOADED == 0
     }
 
-    /// The next older version, which may be freed: for prefetching alone.
+    /// The address of the next older version, which may be freed. Use it only for prefetching.
     #[inline]
     pub(crate) fn older_address(&self) -> *const Self {
         self.older.load(Ordering::Relaxed)
@@ -186,7 +185,6 @@ impl Version {
         self.length().unwrap_or(0)
     }
 
-    /// The data.
     ///
     /// # Safety
     /// `version` came from [`Version::allocate`] and is not freed during `'a`.
@@ -247,7 +245,7 @@ impl Version {
         unsafe { Some(&*Self::acl_pointer(version)?) }
     }
 
-    /// Another owner of the list.
+    /// A new reference to the list.
     ///
     /// # Safety
     /// `version` came from [`Version::allocate`] and is not freed.

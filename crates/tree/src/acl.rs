@@ -1,6 +1,5 @@
-//! Access control (rows A3-A5, A8, A13, A14): fix-up of lists that clients send, and the permission check.
-//!
-//! Pure: providers that need configuration (which schemes exist at all) come in as [`AclRules`].
+//! Access control (rows A3-A5, A8, A13, A14): the permission check, and the *fix-up* that validates and
+//! normalizes an ACL which a client has sent. The configured schemes are passed in as [`AclRules`].
 
 use crate::x500;
 use std::{
@@ -13,20 +12,15 @@ use subtle::ConstantTimeEq;
 pub(crate) use zkfast_mvcc::{AclList, NodeAcl, OPEN_LIST};
 use zkfast_wire::{Acl, ErrorCode, Id, Perms};
 
-/// Number of [`OPEN_LIST`] in snapshots (`OPEN_UNSAFE_ACL_ID`); never written to the map of lists (P21).
+/// The id of [`OPEN_LIST`] in snapshots (`OPEN_UNSAFE_ACL_ID`). It never appears in their ACL map (P21).
 pub(crate) const OPEN_ID: i64 = -1;
 
-/// Up to so many entries or identities are simply compared one by one.
+/// Up to this many entries or identities are compared one by one, without hashing.
 pub(crate) const FEW: usize = 8;
 
-/// Bytes of an entry in a record.
+/// The size of an encoded entry.
 pub(crate) fn encoded_bytes(entry: &Acl<'_>) -> usize {
     Acl::ENCODED_BYTES_MIN + entry.id.scheme.len() + entry.id.id.len()
-}
-
-/// The entries of a node's ACL.
-pub(crate) fn entries(acl: &NodeAcl) -> &[Acl<'static>] {
-    acl.as_ref().map_or(&OPEN_LIST, |list| &list.entries)
 }
 
 /// Which schemes this server accepts in ACLs, beyond `world`, `auth`, `digest` and `ip`.
@@ -36,12 +30,12 @@ pub struct AclRules {
     pub without_digest: bool,
     /// Schemes of further providers (A2): `sasl`, `x509`.
     pub extra_schemes: Vec<String>,
-    /// `letAnySaslUserDoX`: see [`allowed_any_sasl`].
+    /// `letAnySaslUserDoX`: the SASL name that grants access to every client with a SASL login.
     pub sasl_anybody: Option<String>,
 }
 
 impl AclRules {
-    /// Whether an id may stand in an ACL (the provider's `isValid`).
+    /// Whether an id is allowed in an ACL (the provider's `isValid`).
     fn is_valid(&self, id: &Id<'_>) -> bool {
         match &*id.scheme {
             "digest" => !self.without_digest && digest_id_is_valid(&id.id),
@@ -53,7 +47,7 @@ impl AclRules {
         }
     }
 
-    /// Whether an identity proves who somebody is (the provider's `isAuthenticated`): all but `ip` (A13).
+    /// Whether an identity is authenticated (the provider's `isAuthenticated`): all except `ip` (A13).
     fn is_authenticated(&self, id: &Id<'_>) -> bool {
         &*id.scheme == "digest" || self.extra_schemes.iter().any(|extra| *extra == id.scheme)
     }
@@ -64,19 +58,17 @@ fn digest_id_is_valid(id: &str) -> bool {
     id.trim_end_matches(':').split(':').count() == 2 && !id.trim_end_matches(':').is_empty()
 }
 
-/// A10: anything without `@`, else `primary[/instance]@REALM`.
+/// A10: an id without `@` is valid. Any other must have the form `primary[/instance]@REALM`.
 fn sasl_id_is_valid(id: &str) -> bool {
     id.split_once('@').is_none_or(|(own, realm)| own.matches('/').count() <= 1 && !realm.contains(['/', '@']))
 }
 
-/// Checks and completes a list that a client sent (A13).
+/// Validates an ACL that a client sent (A13). Removes duplicates, and replaces `auth` by one entry for each
+/// authenticated identity of the connection. Keeps the order.
 ///
-/// Duplicates go, `auth` becomes one entry per authenticated identity of the connection; order is kept.
-///
-/// # Errors
-/// [`ErrorCode::INVALID_ACL`] for a null or empty list, an unknown scheme, an invalid id, `world` with another id than
-/// `anyone`, or `auth` without an authenticated identity.
-/// Also for a list whose entries take more than `bytes_max` in a record.
+/// Fails with [`ErrorCode::INVALID_ACL`] for a null or empty list, an unknown scheme, an invalid id, `world`
+/// with an id other than `anyone`, `auth` without an authenticated identity, or entries that take more than
+/// `bytes_max` in a record.
 pub(crate) fn fix_up<'a>(
     rules: &AclRules,
     wanted: Option<&[Acl<'a>]>,
@@ -117,10 +109,10 @@ pub(crate) fn fix_up<'a>(
     if fixed.is_empty() { Err(ErrorCode::INVALID_ACL) } else { Ok(fixed) }
 }
 
-/// Whether one of `identities` has one of the permissions `wanted` (A14). `skipACL` is the caller's business.
+/// Whether one of `identities` has one of the permissions `wanted` (A14). The caller handles `skipACL`.
 #[inline]
 pub fn allowed(acl: &[Acl<'_>], wanted: Perms, identities: &[Id<'_>]) -> bool {
-    // The list of almost every node, decided without a single comparison of text.
+    // Almost every node has the open ACL, which its address identifies without comparing text.
     let is_open = std::ptr::eq(acl.as_ptr().cast::<u8>(), OPEN_LIST.as_ptr().cast::<u8>());
     is_open && wanted.any(Perms::ALL) || allowed_by_entries(acl, wanted, identities)
 }
@@ -135,19 +127,20 @@ fn allowed_by_entries(acl: &[Acl<'_>], wanted: Perms, identities: &[Id<'_>]) -> 
     if acl.len() <= FEW || identities.len() <= FEW {
         return granted.any(|id| is_anyone(id) || is_held(id));
     }
-    // To compare each of 40,000 entries with each of 256 identities would take a second. Most identities match only their equal.
+    // Comparing each of 40,000 entries with each of 256 identities would take 1 s. Most identities match only
+    // an equal id, so those are compared by hash.
     let hash = |id: &Id<'_>| BuildHasherDefault::<DefaultHasher>::new().hash_one(id);
     let hashes: Vec<u64> = identities.iter().map(hash).collect();
-    let wide: Vec<_> =
+    let matching_many: Vec<_> =
         identities.iter().filter(|id| id.scheme == "ip" || **id == Id::new("sasl", "super")).collect();
     granted.any(|id| {
         is_anyone(id)
-            || wide.iter().any(|identity| matches(identity, id))
+            || matching_many.iter().any(|identity| matches(identity, id))
             || hashes.contains(&hash(id)) && is_held(id)
     })
 }
 
-/// For those whom [`allowed`] refuses: an entry `sasl:<anybody>` means everybody who has logged in by SASL (A10).
+/// Call this if [`allowed`] refuses: an entry `sasl:<anybody>` matches every client with a SASL login (A10).
 pub fn allowed_any_sasl(
     anybody: Option<&str>,
     acl: &[Acl<'_>],
@@ -160,19 +153,19 @@ pub fn allowed_any_sasl(
     })
 }
 
-/// Whether an identity is the one that an ACL entry means.
+/// Whether a client's identity matches the id of an ACL entry.
 fn matches(identity: &Id<'_>, expected: &Id<'_>) -> bool {
     identity.scheme == expected.scheme
         && match &*expected.scheme {
             "ip" => ip_matches(&identity.id, &expected.id),
             "digest" => identity.id.as_bytes().ct_eq(expected.id.as_bytes()).into(),
-            // A10: the user of this name is every other one too.
+            // A10: the SASL user `super` matches every SASL id.
             "sasl" if identity.id == "super" => true,
             _ => identity.id == expected.id,
         }
 }
 
-/// A8: `address` or `address/bits`.
+/// A8: whether `address` lies in `range`, which is `address` or `address/bits`.
 fn ip_matches(address: &str, range: &str) -> bool {
     match (address.parse::<IpAddr>(), IpRange::parse(range)) {
         (Ok(address), Some(range)) => range.contains(address),
@@ -180,7 +173,7 @@ fn ip_matches(address: &str, range: &str) -> bool {
     }
 }
 
-/// An address with the number of leading bits that count.
+/// An address, and the length of its prefix.
 struct IpRange {
     base: IpAddr,
     bits: u32,
@@ -208,9 +201,9 @@ impl IpRange {
     }
 }
 
-/// An address as Apache 3.9.5 reads it in an ACL (A8): every part is a number with or without a sign and leading zeros,
-/// so `127.000.0.01` and `+1::` are addresses; an IPv4 address inside an IPv6 one is none. Digits of other scripts, which
-/// Java takes too, are refused.
+/// Parses an address as Apache 3.9.5 does in an ACL (A8). Each part may have a sign and leading zeros, so
+/// `127.000.0.01` and `+1::` are valid. An IPv4 address inside an IPv6 address is invalid. Unlike Java, this
+/// refuses the digits of other scripts.
 fn ip_address(text: &str) -> Option<IpAddr> {
     if !text.contains(':') {
         let mut octets = [0; 4];
@@ -222,20 +215,20 @@ fn ip_address(text: &str) -> Option<IpAddr> {
     }
     let mut segments = [0; 8];
     match text.split_once("::") {
-        None => (put_segments(&mut segments, text)? == 8).then_some(())?,
+        None => (parse_segments(&mut segments, text)? == 8).then_some(())?,
         Some((head, tail)) => {
-            let head = if head.is_empty() { 0 } else { put_segments(&mut segments, head)? };
-            let mut behind = [0; 8];
-            let tail = if tail.is_empty() { 0 } else { put_segments(&mut behind, tail)? };
+            let head = if head.is_empty() { 0 } else { parse_segments(&mut segments, head)? };
+            let mut tail_segments = [0; 8];
+            let tail = if tail.is_empty() { 0 } else { parse_segments(&mut tail_segments, tail)? };
             (head + tail < 8).then_some(())?;
-            segments[8 - tail..].copy_from_slice(&behind[..tail]);
+            segments[8 - tail..].copy_from_slice(&tail_segments[..tail]);
         }
     }
     Some(segments.into())
 }
 
-/// Reads hexadecimal numbers of up to four characters between colons; how many there are.
-fn put_segments(segments: &mut [u16; 8], text: &str) -> Option<usize> {
+/// Parses colon-separated hexadecimal numbers of up to 4 characters into `segments`. Returns their count.
+fn parse_segments(segments: &mut [u16; 8], text: &str) -> Option<usize> {
     let mut count = 0;
     for part in text.split(':') {
         let number = (part.len() <= 4).then(|| i32::from_str_radix(part, 16).ok())??;
@@ -246,7 +239,7 @@ fn put_segments(segments: &mut [u16; 8], text: &str) -> Option<usize> {
     Some(count)
 }
 
-/// The user name in a digest id, with the secret part masked: `user:x` (OP10).
+/// A copy of the entry in which a digest id has its secret masked: `user:x` (OP10).
 pub fn masked(entry: &Acl<'_>) -> Acl<'static> {
     let mut entry = entry.clone().into_owned();
     if entry.id.scheme == "digest"
@@ -257,7 +250,7 @@ pub fn masked(entry: &Acl<'_>) -> Acl<'static> {
     entry
 }
 
-/// The memory of an ACL in the tree's table.
+/// The estimated memory of an ACL in the tree's table: 96 bytes for the list, and 16 of overhead per entry.
 pub(crate) fn acl_bytes(list: &[Acl<'_>]) -> u64 {
     let entries =
         list.iter().map(|entry| size_of::<Acl<'_>>() + 16 + entry.id.scheme.len() + entry.id.id.len());
@@ -272,7 +265,7 @@ mod tests {
         Acl { perms: Perms(perms), id: Id::new(scheme, id) }
     }
 
-    /// A13: a fix-up that lets a list through which Java refuses makes a tree that Java cannot have.
+    /// A13. Danger: accepting an ACL that Java refuses creates a tree that Apache could not have.
     #[test]
     fn fix_up_follows_a13() {
         let rules = AclRules { extra_schemes: vec!["sasl".into()], ..AclRules::default() };
@@ -297,7 +290,7 @@ mod tests {
         }
         check(&[acl(1, "super", "")], refused.clone());
         check(&[acl(1, "x509", "CN=a")], refused.clone());
-        // A9: where certificates prove identities, their names may stand in lists, and nothing else.
+        // A9: with the scheme `x509`, an id must be a valid distinguished name.
         let rules = AclRules { extra_schemes: vec!["x509".into()], ..AclRules::default() };
         let me = [Id::new("ip", "10.0.0.1"), Id::new("x509", "CN=me,C=DE")];
         let fixed = |entry: Acl<'static>| fix_up(&rules, Some(&[entry]), &me, usize::MAX);
@@ -332,7 +325,7 @@ mod tests {
         assert!(!ip_matches("2001:db9::1", "2001:db8::/32"));
     }
 
-    /// A8: what is an address, and which one, goes by Apache 3.9.5; also where a list was not checked here.
+    /// A8: addresses are parsed as in Apache 3.9.5, also in an ACL that this server has not validated.
     #[test]
     fn addresses_are_read_as_apache_reads_them() {
         for (text, expected) in [

@@ -7,14 +7,15 @@ use crate::{
 use std::{borrow::Cow, hash::BuildHasher, sync::Arc};
 use zkfast_wire::{Acl, Id, Perms};
 
-/// Lists looked at per interning of a new one. Two, so that the sweep overtakes the growth.
+/// The number of lists that are checked for being unused when a new one is added. With 2, freeing outpaces
+/// growth.
 const SWEEP_STEP: usize = 2;
 
-/// The entries of these schemes share the name.
+/// Entries with these schemes borrow the name from here, which saves an allocation.
 const SCHEMES: [&str; 5] = ["digest", "ip", "sasl", "world", "x509"];
 
-/// Sizes are estimates in bytes.
-#[derive(Debug)]
+/// Interns ACLs. A round-robin *sweep* frees the unused ones. Sizes are estimates in bytes.
+#[derive(Debug, Default)]
 pub(crate) struct AclTable {
     /// In the order of the round-robin sweep.
     lists: Vec<Arc<AclList>>,
@@ -24,9 +25,9 @@ pub(crate) struct AclTable {
     last_id: i64,
     hasher: foldhash::fast::FixedState,
     bytes: u64,
-    /// The largest size since the lists were last moved.
+    /// The highest value of `bytes` since compaction last moved the lists.
     peak_bytes: u64,
-    /// The lists that were freed since then.
+    /// The memory of the lists that were freed since then.
     freed_bytes: u64,
 }
 
@@ -40,26 +41,12 @@ fn owned(entry: &Acl<'_>) -> Acl<'static> {
 
 impl AclTable {
     pub(crate) fn new(hash_seed: u64) -> Self {
-        Self {
-            lists: Vec::new(),
-            positions: ShardedTable::default(),
-            sweep_at: 0,
-            last_id: 0,
-            hasher: foldhash::fast::FixedState::with_seed(hash_seed),
-            bytes: 0,
-            peak_bytes: 0,
-            freed_bytes: 0,
-        }
+        Self { hasher: foldhash::fast::FixedState::with_seed(hash_seed), ..Self::default() }
     }
 
-    /// Number of lists, without the open one.
-    pub(crate) fn len(&self) -> usize {
-        self.lists.len()
-    }
-
-    /// Every list.
-    pub(crate) fn all(&self) -> Vec<Arc<AclList>> {
-        self.lists.clone()
+    /// Every list except the open one.
+    pub(crate) fn lists(&self) -> &[Arc<AclList>] {
+        &self.lists
     }
 
     /// The shared form of a list, if the table has it.
@@ -72,11 +59,9 @@ impl AclTable {
         self.positions.find(self.hasher.hash_one(list), |at| *self.lists[*at].entries == *list).copied()
     }
 
-    /// The shared form of a list.
+    /// The shared form of a list, which is added if it is new. `None` for the open ACL.
     pub(crate) fn intern(&mut self, list: &[Acl<'_>]) -> NodeAcl {
-        if let [only] = list
-            && *only == Acl::OPEN
-        {
+        if *list == [Acl::OPEN] {
             return None;
         }
         if let Some(found) = self.find(list) {
@@ -87,7 +72,7 @@ impl AclTable {
         Some(self.insert(self.last_id, list))
     }
 
-    /// Takes over a list of a snapshot with its number there. Equal lists under two numbers share one allocation.
+    /// Adds a list from a snapshot, with its id there. Equal lists with different ids share one allocation.
     pub(crate) fn adopt(&mut self, id: i64, list: &[Acl<'_>]) -> Arc<AclList> {
         self.last_id = self.last_id.max(id);
         self.find(list).cloned().unwrap_or_else(|| self.insert(id, list))
@@ -103,8 +88,8 @@ impl AclTable {
         list
     }
 
-    /// Frees lists that no version of any node holds any more. Versions that a view still needs hold theirs.
-    /// Looks at `steps` lists, and returns how many it freed.
+    /// Checks the next `steps` lists, and frees those that no version of any node references, including old
+    /// versions. Returns the number that it freed.
     pub(crate) fn sweep(&mut self, steps: usize) -> usize {
         let before = self.lists.len();
         for _ in 0..steps.min(before) {
@@ -135,8 +120,9 @@ impl AclTable {
         }
     }
 
-    /// The gaps that freed lists may have left among the others, or 0 if moving the lists would not close
-    /// them. The allocator puts the copies into these very gaps, so at least half of its memory must be free.
+    /// The estimated gaps that freed lists have left in the allocator's memory, or 0 if moving the lists
+    /// would not close them. The allocator puts the copies into these same gaps, so at least half must be
+    /// free.
     pub(crate) fn gap_bytes(&self) -> u64 {
         let gaps = self.freed_bytes.min(self.peak_bytes);
         if gaps >= self.bytes { gaps } else { 0 }
@@ -172,7 +158,7 @@ mod tests {
             let id = Id { scheme: "digest".into(), id: format!("u{user}:h").into() };
             table.intern(&[Acl { perms: Perms::READ, id }]);
         }
-        assert!(table.len() < 10, "{} lists are kept", table.len());
+        assert!(table.lists.len() < 10, "{} lists are kept", table.lists.len());
         assert!(Arc::ptr_eq(&first, &table.intern(&[Acl::READ_ONLY]).unwrap()));
     }
 }

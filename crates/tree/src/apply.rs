@@ -1,9 +1,9 @@
 //! Applies transactions to the tree (rows T9-T18, T34, T35, S7, P17, P18, P30, W10-W15).
 //!
-//! Runs on the pipeline core, in zxid order, on every replica, over the same bytes. A transaction's content was decided
-//! when it was prepared; here nothing is checked, so that each replica arrives at the same state. Over a snapshot that
-//! already holds some of its effects (Apache's snapshots are written while the state moves on) a transaction reverts
-//! nothing: T14, P30.
+//! Every replica applies the same bytes in zxid order, on its pipeline. A transaction was validated when it
+//! was prepared, so nothing is checked here, and every replica reaches the same state. Apache's snapshots are
+//! *fuzzy*: they may already contain effects of the transactions that are replayed over them. Such a replay
+//! must revert nothing (T14, P30).
 
 use crate::{
     Tree,
@@ -66,7 +66,7 @@ pub enum Answer {
 /// The result of one part of a multi (T32).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MultiAnswer {
-    /// The multi failed: this part's code, 0 for those before the failing one, -2 for those after it.
+    /// The multi failed. The code is that of the failing part, 0 for earlier parts, and -2 for later ones.
     Error(ErrorCode),
     /// create (type 1, no stat) or another creation (type 15, with stat).
     Created {
@@ -83,18 +83,18 @@ pub enum MultiAnswer {
     Checked,
 }
 
-/// Something that a watch may fire on.
+/// A change of one znode, which may fire watches.
 #[derive(Clone, Debug)]
 pub struct Change {
     /// The node.
     pub path: ByteString,
     /// The type of change.
     pub kind: ChangeKind,
-    /// The ACL for events on the node itself (W10): the created node's ACL, the deleted node's last one, the changed
-    /// node's. `None`: everybody.
+    /// The ACL that a watcher of the node itself must pass (W10). For a deletion, it is the node's last ACL.
+    /// `None` if everybody may read.
     pub acl: Option<Arc<[Acl<'static>]>>,
-    /// The ACL for the event that the parent's children changed: the parent's ACL. `None`: everybody, or there is no
-    /// such event.
+    /// The ACL that a watcher of the parent's children must pass. `None` if everybody may read, or if the
+    /// children did not change.
     pub parent_acl: Option<Arc<[Acl<'static>]>>,
 }
 
@@ -103,7 +103,7 @@ pub struct Change {
 pub enum ChangeKind {
     /// It exists now; the parent's children changed.
     Created,
-    /// It is gone; the parent's children changed.
+    /// It was deleted; the parent's children changed.
     Deleted,
     /// It has new data.
     DataChanged,
@@ -112,23 +112,24 @@ pub enum ChangeKind {
 /// Why a record was not applied. The state did not change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
-    /// The bytes are no transaction (P17): nobody may skip one, so the process cannot go on.
+    /// The bytes are not a transaction (P17). No transaction may be skipped, so the process must stop.
     #[error("the transaction cannot be decoded: {0}")]
     Decode(#[from] DecodeError),
-    /// A zxid below the last applied one, or one that no leader gives out.
+    /// The zxid is below the last applied one, or above [`ZXID_MAX`].
     #[error("transaction {zxid} after {last_applied}")]
     Order {
-        /// The transaction's.
+        /// The zxid of the refused transaction.
         zxid: Zxid,
-        /// The last applied.
+        /// The zxid of the last applied transaction.
         last_applied: Zxid,
     },
 }
 
-/// Beyond any epoch that an ensemble will see; the numbers above have a meaning of their own in the version store.
+/// The highest valid zxid, beyond any real epoch. The version store uses higher numbers as markers.
 pub const ZXID_MAX: Zxid = Zxid(i64::MAX - 16);
 
-/// In a tree of so few znodes, hashing the paths of a multi twice costs more than the cache misses that it saves.
+/// Up to this many znodes, a multi is not prefetched: hashing its paths twice would cost more than the cache
+/// misses.
 const CACHED_ZNODES_MAX: usize = 1 << 14;
 
 /// The context shared by all changes of one transaction.
@@ -142,7 +143,7 @@ pub(crate) struct TxnContext<'a> {
     pub(crate) time_ms: i64,
 }
 
-/// A node that a transaction changes, with what its [plan](crate::plan) knows of it, if there is one.
+/// A node that a transaction changes. `bookmark` and `crc` come from its [plan](crate::plan), if it has one.
 #[derive(Clone, Copy)]
 pub(crate) struct ChangedNode<'a> {
     pub(crate) key: Key<'a>,
@@ -153,7 +154,7 @@ pub(crate) struct ChangedNode<'a> {
 }
 
 impl MultiAnswer {
-    /// From the answer that the part would have alone.
+    /// Converts the answer that the part would have outside a multi.
     #[inline(always)]
     pub(crate) fn of(answer: Answer, is_check: bool) -> Self {
         match answer {
@@ -169,7 +170,7 @@ impl MultiAnswer {
 }
 
 impl TxnContext<'_> {
-    /// A path of the record, without a copy where it lies in the record as it is.
+    /// An owned form of a path from the record. It shares `buffer` if possible, and is copied otherwise.
     #[inline(always)]
     fn path(&self, path: &str) -> ByteString {
         if let Some(buffer) = self.buffer { zkfast_mvcc::share_text(buffer, path) } else { path.into() }
@@ -189,8 +190,8 @@ impl Tree {
         self.apply_within(record, record)
     }
 
-    /// The same for a [validated](Txn::validate_record) record that is a slice of `buffer`. A multi that is not valid may be applied
-    /// in part.
+    /// Like [`apply`](Self::apply), for a [validated](Txn::validate_record) record that is a slice of
+    /// `buffer`. An invalid multi may be applied in part.
     #[inline(always)]
     pub fn apply_within(&mut self, buffer: &Bytes, record: &[u8]) -> Result<Applied, ApplyError> {
         let (mut answer, mut changes) = (Answer::Empty, Changes::new());
@@ -198,7 +199,7 @@ impl Tree {
         Ok(Applied { header, answer, changes })
     }
 
-    /// The same with the outcome written in place, as by [`apply_plan`](Self::apply_plan).
+    /// Like [`apply_within`](Self::apply_within), but writes the large results in place to avoid a copy.
     #[inline(always)]
     pub fn apply_into(
         &mut self,
@@ -227,7 +228,7 @@ impl Tree {
                 decoder,
                 changes,
                 #[inline(always)]
-                |own| *answer = own,
+                |result| *answer = result,
             )?,
             (kind, None) => self.apply_body(context, kind, decoder, changes, discard)?,
         }
@@ -244,7 +245,7 @@ impl Tree {
         Ok(())
     }
 
-    /// All changes of a transaction are made.
+    /// Completes a transaction after its changes are made: compares the digest, and publishes the new state.
     #[inline(always)]
     pub(crate) fn finish(&mut self, zxid: Zxid, digest: Option<TxnDigest>) {
         let is_prepared_here = zxid <= self.last_prepared;
@@ -264,7 +265,8 @@ impl Tree {
         ChangedNode { key: self.znodes.key(path), bookmark: None, crc: None, content_crc: None }
     }
 
-    /// Decodes and applies a body that is not a multi. The most frequent one is not made a `Txn` first, which is large.
+    /// Decodes and applies a body that is not a multi. The frequent setData avoids building a `Txn`, which is
+    /// large.
     #[inline(always)]
     fn apply_body(
         &mut self,
@@ -304,7 +306,7 @@ impl Tree {
             Txn::SetAcl { path, acl, version } => {
                 self.apply_set_acl(context, path, acl, *version).map_or_else(Answer::Error, Answer::Stat)
             }
-            // Only a multi may hold one; alone it changes nothing (C25).
+            // A check is valid only in a multi, and never changes anything (C25).
             Txn::Check { .. } => Answer::Empty,
             Txn::CreateSession { timeout_ms } => {
                 self.sessions.put(context.session, *timeout_ms);
@@ -361,7 +363,7 @@ impl Tree {
                     &mut body,
                     changes,
                     #[inline(always)]
-                    |own| answers.push(MultiAnswer::of(own, is_check)),
+                    |result| answers.push(MultiAnswer::of(result, is_check)),
                 )?;
             }
         }
@@ -387,7 +389,7 @@ impl Tree {
         context: TxnContext<'_>,
         create: &CreateTxn<'_>,
         target: ChangedNode<'_>,
-    ) -> Result<(Option<Stat>, SharedList, SharedList), ErrorCode> {
+    ) -> Result<(Option<Stat>, EventAcl, EventAcl), ErrorCode> {
         let owner = match create.mode {
             CreateTxnMode::Create { ephemeral: true } | CreateTxnMode::Create2 { ephemeral: true } => {
                 Owner::decode(context.session.0, self.config.extended_types)
@@ -408,7 +410,7 @@ impl Tree {
         self.create(target, new_node, &parent, create.parent_cversion, has_stat)
     }
 
-    /// Creates a node; its stat if that is wanted, and the ACLs of node and parent.
+    /// Creates a node. Returns its stat if `has_stat`, and the ACLs of the node and its parent.
     #[inline(always)]
     pub(crate) fn create(
         &mut self,
@@ -417,7 +419,7 @@ impl Tree {
         parent: &ChangedNode<'_>,
         parent_cversion: i32,
         has_stat: bool,
-    ) -> Result<(Option<Stat>, SharedList, SharedList), ErrorCode> {
+    ) -> Result<(Option<Stat>, EventAcl, EventAcl), ErrorCode> {
         let (key, zxid, owner) = (target.key, new_node.czxid, new_node.owner);
         let mut parent_node =
             self.znodes.node_mut_at(parent.key, parent.bookmark).ok_or(ErrorCode::NO_NODE)?;
@@ -425,8 +427,8 @@ impl Tree {
             return Err(self.apply_create_again(zxid, key, parent.key, parent_cversion, new_node.acl));
         }
         let parent_acl = list_to_check(&parent_node.node());
-        let now = parent_node.node().children_state();
-        let children = raised(now, parent_cversion, zxid).unwrap_or(now);
+        let current = parent_node.node().children_state();
+        let children = raised_counters(current, parent_cversion, zxid).unwrap_or(current);
         self.digests.apply_children(&parent_node.node(), children, parent.crc);
         let bytes = new_node.data.map_or(0, <[u8]>::len);
         let node = parent_node.create_child(key, new_node, children);
@@ -439,8 +441,9 @@ impl Tree {
         Ok((stat, acl, parent_acl))
     }
 
-    /// A replay over a newer snapshot finds the node there: it takes the transaction's list and nothing else, and the
-    /// parent's counters are raised (T14). Apache raises them for type 1 alone, which leaves a create2's parent behind.
+    /// Handles a create whose node exists, which happens in a replay over a fuzzy snapshot. The node gets
+    /// only the transaction's ACL, and the parent's counters are raised (T14). Apache raises them only for a
+    /// plain create (type 1), so the parent of a create2 keeps its old counters there.
     #[cold]
     fn apply_create_again(
         &mut self,
@@ -453,12 +456,12 @@ impl Tree {
         if let Some(mut node) = self.znodes.node_mut(key)
             && !same_list(&node.node(), &list)
         {
-            // Neither ACL nor aversion changes what the node counts.
+            // The aversion is kept, and the ACL is not hashed, so the digest does not change.
             let aversion = node.node().aversion();
             node.set_acl(zxid, aversion, list);
         }
         if let Some(mut parent) = self.znodes.node_mut(parent_key)
-            && let Some(children) = raised(parent.node().children_state(), parent_cversion, zxid)
+            && let Some(children) = raised_counters(parent.node().children_state(), parent_cversion, zxid)
         {
             self.digests.apply_children(&parent.node(), children, None);
             parent.set_children(zxid, children);
@@ -481,19 +484,19 @@ impl Tree {
         Ok(())
     }
 
-    /// Deletes a node; the ACLs of node and parent.
+    /// Deletes a node. Returns the ACLs of the node and its parent.
     pub(crate) fn delete(
         &mut self,
         zxid: Zxid,
         mut target: ChangedNode<'_>,
         parent: &ChangedNode<'_>,
-    ) -> Result<(SharedList, SharedList), ErrorCode> {
+    ) -> Result<(EventAcl, EventAcl), ErrorCode> {
         let Some((node, bookmark)) = self.znodes.node_and_bookmark(target.key, target.bookmark) else {
-            // A replay over a newer snapshot: the parent's pzxid still counts (T14, ZOOKEEPER-3145).
+            // In a replay over a fuzzy snapshot, the parent's pzxid must still advance (T14, ZOOKEEPER-3145).
             if let Some(mut parent) = self.znodes.node_mut(parent.key) {
-                let now = parent.node().children_state();
-                if zxid > now.pzxid {
-                    let children = Children { pzxid: zxid, ..now };
+                let current = parent.node().children_state();
+                if zxid > current.pzxid {
+                    let children = Children { pzxid: zxid, ..current };
                     self.digests.apply_children(&parent.node(), children, None);
                     parent.set_children(zxid, children);
                 }
@@ -501,19 +504,14 @@ impl Tree {
             return Err(ErrorCode::NO_NODE);
         };
         target.bookmark = Some(bookmark);
-        if node.child_count() > 0 {
+        if node.num_children() > 0 {
             self.delete_descendants(zxid, target.key.path);
         }
         Ok(self.delete_target(zxid, target, parent.crc).expect("looked up above"))
     }
 
-    /// Removes one ephemeral of a session that does not exist (S8), at the last applied transaction; whether it was there.
-    pub(crate) fn remove_ephemeral(&mut self, path: &str) -> bool {
-        self.delete_node(self.last_applied, path).is_some()
-    }
-
-    /// Removes one node without children; the ACLs of node and parent.
-    pub(crate) fn delete_node(&mut self, zxid: Zxid, path: &str) -> Option<(SharedList, SharedList)> {
+    /// Deletes a node without children, if it exists. Returns the ACLs of the node and its parent.
+    pub(crate) fn delete_node(&mut self, zxid: Zxid, path: &str) -> Option<(EventAcl, EventAcl)> {
         self.delete_target(zxid, self.target(path), None)
     }
 
@@ -522,16 +520,16 @@ impl Tree {
         zxid: Zxid,
         target: ChangedNode<'_>,
         parent_crc: Option<PlannedCrc>,
-    ) -> Option<(SharedList, SharedList)> {
+    ) -> Option<(EventAcl, EventAcl)> {
         let path = target.key.path;
         let node = self.znodes.node_mut_at(target.key, target.bookmark)?;
         let (acl, parent_acl, owner, bytes, children) = {
             let node = node.node();
             let parent = node.parent()?;
             let bytes = node.data_bytes();
-            let now = parent.children_state();
-            // T13, T14.
-            let children = Children { pzxid: now.pzxid.max(zxid), ..now };
+            let current = parent.children_state();
+            // A deletion changes only the parent's pzxid, and never lowers it (T13, T14).
+            let children = Children { pzxid: current.pzxid.max(zxid), ..current };
             self.digests.count_as_ascii(&node, -1);
             self.digests.apply(node.crc(), 0);
             self.digests.apply_children(&parent, children, parent_crc);
@@ -545,9 +543,10 @@ impl Tree {
         Some((acl, parent_acl))
     }
 
-    /// Only a replay over a newer snapshot meets children here: 1. /a is deleted. 2. /a and /a/b are created. 3. The snapshot
-    /// takes them in. 4. The log is replayed from before 1. What comes later in the log creates them again, with the
-    /// same stat. (Apache leaves /a/b in its map without being its parent's child.)
+    /// Deletes all nodes below `path`. A deleted node has children only in a replay over a fuzzy snapshot:
+    /// (1) /a is deleted, (2) /a and /a/b are created, (3) the snapshot includes them, and (4) the log is
+    /// replayed from before (1). Later records create them again, with the same stat. Apache leaves /a/b in
+    /// its map, but not among its parent's children.
     pub(crate) fn delete_descendants(&mut self, zxid: Zxid, path: &str) {
         while let Some(top) = self.znodes.node(self.znodes.key(path)) {
             // The first leaf below, if any.
@@ -571,7 +570,7 @@ impl Tree {
         Ok(stat)
     }
 
-    /// Replaces the data of a node; its new stat, and its ACL.
+    /// Replaces the data of a node. Returns its new stat and its ACL.
     #[inline(always)]
     pub(crate) fn set_data(
         &mut self,
@@ -579,7 +578,7 @@ impl Tree {
         target: ChangedNode<'_>,
         data: Option<&[u8]>,
         version: i32,
-    ) -> Result<(Stat, SharedList), ErrorCode> {
+    ) -> Result<(Stat, EventAcl), ErrorCode> {
         let mut node = self.znodes.node_mut_at(target.key, target.bookmark).ok_or(ErrorCode::NO_NODE)?;
         let bytes_before = node.node().data_bytes();
         self.digests.count_as_ascii(&node.node(), -1);
@@ -594,7 +593,7 @@ impl Tree {
         Ok((stat, acl))
     }
 
-    /// T11: nothing but ACL and aversion, and no watch fires (W14).
+    /// T11: changes only the ACL and the aversion. No watch fires (W14).
     fn apply_set_acl(
         &mut self,
         context: TxnContext<'_>,
@@ -613,16 +612,19 @@ impl Tree {
         Ok(after.stat())
     }
 
-    /// P18, S7: the listed paths first, then whatever else the session still owns.
+    /// P18, S7: deletes the listed paths first, and then the session's other ephemerals.
     fn apply_close_session(
         &mut self,
         context: TxnContext<'_>,
         paths: &[Cow<'_, str>],
         changes: &mut Changes,
     ) {
-        self.reserve_for_close(context.session, changes);
+        // Reserved once, because growing by doubling would copy the entries.
+        let count = self.owned.count_of(context.session);
+        changes.reserve_exact(count);
+        self.znodes.reserve_retired(count);
         for path in paths {
-            // Missing ones are fine: a replay (P30).
+            // In a replay, the node may be missing (P30).
             let _ = self.apply_delete(context, path, changes);
         }
         self.delete_ephemerals(context.session, context.zxid, changes);
@@ -630,15 +632,15 @@ impl Tree {
     }
 }
 
-/// The parent's counters after a creation, if it moves them (T14: only forward). So they end at 2147483647, as in Apache's
-/// servers, whose replicas of the tree must be like this one (T7).
-fn raised(now: Children, parent_cversion: i32, zxid: Zxid) -> Option<Children> {
+/// The parent's counters after a create, or `None` if they stay. They only advance (T14), so the cversion
+/// stops at 2147483647. It does in Apache too, whose replicas must equal this tree (T7).
+fn raised_counters(current: Children, parent_cversion: i32, zxid: Zxid) -> Option<Children> {
     let cversion = match parent_cversion {
         // CreateTxnV0 of 3.3 and before (P17).
-        -1 => now.cversion.wrapping_add(1),
+        -1 => current.cversion.wrapping_add(1),
         cversion => cversion,
     };
-    (cversion > now.cversion).then_some(Children { cversion, pzxid: zxid })
+    (cversion > current.cversion).then_some(Children { cversion, pzxid: zxid })
 }
 
 /// Drops an answer. A plain `drop` is a call, for which the stat would have to be computed.
@@ -649,11 +651,11 @@ pub(crate) fn discard(answer: Answer) {
     }
 }
 
-type SharedList = Option<Arc<[Acl<'static>]>>;
+/// The ACL that a watcher must pass to get an event (W10). `None` if everybody may read.
+type EventAcl = Option<Arc<[Acl<'static>]>>;
 
-/// The list that W10's filter has to check, unless everybody may read.
 #[inline]
-fn list_to_check(node: &NodeRef<'_>) -> SharedList {
+fn list_to_check(node: &NodeRef<'_>) -> EventAcl {
     node.acl_list().filter(|list| !list.is_public).map(|list| list.entries.clone())
 }
 

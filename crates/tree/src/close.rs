@@ -1,16 +1,18 @@
 //! Closes a session that has very many ephemerals.
 //!
-//! It stays one transaction. If the ephemerals went in several, a leader that failed in between would leave a live session without
-//! some of its locks. So the one transaction is made cheap: nothing is prepared for each znode, and applying it copies no path.
+//! The close stays one transaction. With several, a leader that failed between them would leave a live
+//! session without some of its locks. So the transaction is made cheap: nothing is prepared for each znode,
+//! and applying it copies no path.
 
 use crate::{Change, ChangeKind, Changes, Tree, owned::Owner};
 use bytestring::ByteString;
 use zkfast_wire::{OpCode, SessionId, TxnHeader, Zxid, jute};
 
-/// Bytes of the paths that the record lists at most. Every server, Apache's too, also deletes what the session owns besides (P18).
+/// The most bytes of paths that the record lists. Every server, also Apache's, deletes the session's other
+/// ephemerals too (P18).
 const LISTED_BYTES_MAX: usize = 1 << 20;
 
-/// Znodes that are fetched into the caches together.
+/// The number of znodes that are prefetched together.
 const PREFETCHED: usize = 32;
 
 impl Tree {
@@ -19,7 +21,7 @@ impl Tree {
         self.owned.count_of(session)
     }
 
-    /// The applied ephemerals of a session that no pending transaction deletes or gives another owner.
+    /// The applied ephemerals of a session, without those that a prepared transaction deletes or replaces.
     pub(crate) fn still_owned(&self, session: SessionId) -> impl Iterator<Item = &str> {
         self.owned.of(session).filter(move |path| {
             let pending = self.overlay.get(self.znodes.key(path));
@@ -45,11 +47,7 @@ impl Tree {
         assert!(zxid > self.last_prepared, "each transaction has a zxid of its own");
         self.last_prepared = zxid;
         TxnHeader { session, cxid, zxid, time_ms, kind: OpCode::CloseSession }.encode(out);
-        // A prepared transaction may have given the path to another session.
-        let bytes_max = match self.config.record_bytes_max {
-            0 => LISTED_BYTES_MAX,
-            bytes => LISTED_BYTES_MAX.min(bytes / 2),
-        };
+        let bytes_max = LISTED_BYTES_MAX.min(self.config.list_bytes_max());
         let mut bytes = 0;
         let fits = |path: &&str| {
             bytes += 4 + path.len();
@@ -59,13 +57,6 @@ impl Tree {
         jute::put_count(out, listed.len());
         listed.iter().for_each(|path| jute::put_text(out, path));
         self.overlay.put_session(session, zxid, false);
-    }
-
-    /// Before a closeSession is applied: one allocation for all its changes, where doubling would copy them.
-    pub(crate) fn reserve_for_close(&mut self, session: SessionId, changes: &mut Changes) {
-        let count = self.owned.count_of(session);
-        changes.reserve_exact(count);
-        self.znodes.reserve_retired(count);
     }
 
     /// Deletes the ephemerals that the session still owns, in path order.

@@ -1,10 +1,12 @@
-//! Whether one tree can be a later state of another. A member asks that before a leader's snapshot replaces its own state.
+//! Checks whether one tree can be a later state of another. A member checks this before a leader's snapshot
+//! replaces its own tree.
 //!
 //! Every znode records which transaction created it and last changed it, and every parent counts its children's creations. So a
 //! later state must show each earlier write, or account for its absence by a later deletion or a later write. A
 //! [`Contradiction`] is certain. Its absence is no proof: another history may have deleted or overwritten the same znodes.
 //!
-//! Ephemeral znodes and the subtree `/zookeeper` are left out: they are not data that an operator would want back.
+//! Only *lasting* znodes are compared. Ephemerals and the subtree `/zookeeper` are not lasting, because an
+//! operator would not want them back.
 
 use crate::{NodeRef, Tree, owned::Owner, path, znodes::subtree};
 use std::borrow::Cow;
@@ -32,7 +34,7 @@ impl Tree {
         root.version() != 0 || root.aversion() != 0 || has_quotas || root.lasting_children().next().is_some()
     }
 
-    /// The first write of this tree, among the transactions through `through`, that `later` contradicts.
+    /// The first write in this tree, up to the zxid `through`, that `later` contradicts.
     ///
     /// Takes one look-up for each znode of either tree. `later` may be a fuzzy snapshot, partly ahead of its zxid.
     pub fn contradiction_in(&self, later: &Self, through: Zxid) -> Option<Contradiction> {
@@ -50,8 +52,8 @@ impl Tree {
         shows_write_between(self, after, before)
     }
 
-    /// The first create or set that a znode records after the transaction `after`, and after all those that
-    /// are not later than `time_ms`. So a write by a leader whose clock was ahead does not count.
+    /// The first create or set that a znode records after the zxid `after`, and after every write with a time
+    /// up to `time_ms`. So a write does not count only because its leader's clock was ahead.
     pub fn first_write_after(&self, after: Zxid, time_ms: i64) -> Option<Zxid> {
         let writes = || {
             let lasting = subtree(Some(self.root())).filter(|node| is_lasting(node.path(), node.owner()));
@@ -189,11 +191,11 @@ impl<'a, L: LaterState> Comparison<'a, L> {
         parents: &mut Vec<(NodeRef<'a>, L::Node)>,
     ) -> Result<(), Contradiction> {
         let is_old = |stat: StatPersisted| stat.czxid <= self.through;
-        let birth = |stat: StatPersisted| (stat.czxid, stat.ctime_ms);
+        let creation = |stat: StatPersisted| (stat.czxid, stat.ctime_ms);
         let (mut missing, mut example) = (0, None);
         for child in own.lasting_children().filter(|child| is_old(child.persisted())) {
             match self.later.find(child.path()) {
-                Some(same) if birth(same.stored_stat()) == birth(child.persisted()) => {
+                Some(same) if creation(same.stored_stat()) == creation(child.persisted()) => {
                     self.check_version(child, same)?;
                     if child.num_children() > 0 || same.count_children() > 0 {
                         parents.push((child, same));
@@ -202,12 +204,12 @@ impl<'a, L: LaterState> Comparison<'a, L> {
                 Some(other) if is_old(other.stored_stat()) => {
                     return Err(Contradiction::Different(child.path().to_owned()));
                 }
-                // Replaced while a fuzzy snapshot was written, after its parent's counters were.
+                // The znode was replaced while a fuzzy snapshot was written, after its parent's counters.
                 Some(other) if other.stored_stat().czxid > self.later.zxid() => {}
                 Some(_) | None => (missing, example) = (missing + 1, Some(child)),
             }
         }
-        // Otherwise the own list of children shows transactions that may never have been committed.
+        // A newer list of children shows transactions that may never have been committed.
         let is_list_old = own.persisted().pzxid <= self.through;
         // The root starts with a child that no transaction created.
         let deleted_before = if is_list_old { deletions(own) } else { Some(-i64::from(own.is_root())) };
@@ -231,6 +233,7 @@ fn deletions(parent: impl LaterNode) -> Option<i64> {
     (0..i32::MAX).contains(&created).then(|| i64::from(created) - parent.count_children() as i64)
 }
 
+/// Whether a znode is neither ephemeral nor in the subtree `/zookeeper`.
 pub(crate) fn is_lasting(znode: &str, owner: Owner) -> bool {
     let below_zookeeper = znode.strip_prefix(path::ZOOKEEPER);
     let is_system = below_zookeeper.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
@@ -248,8 +251,8 @@ mod tests {
         request::{CreateRequest, PathVersion, SetDataRequest},
     };
 
-    /// Applies writes to a new tree, one transaction each: `+path` creates, `-path` deletes, `=path` sets, anything else is a
-    /// refused write. After `|` the clock is another one, as in a history that has parted.
+    /// Applies writes to a new tree, one transaction each: `+path` creates, `-path` deletes, `=path` sets,
+    /// and anything else is a refused write. After `|` the timestamps differ, as in a diverged history.
     fn tree(writes: &str) -> Tree {
         let mut tree = Tree::new(TreeConfig { local_sessions: true, ..TreeConfig::default() });
         for (part, time_ms) in writes.split('|').zip(1..) {
@@ -294,7 +297,7 @@ mod tests {
             ("+/a =/a =/a", "+/a | . . =/a", Some(Different("/a".into()))),
             ("=/", "| . .", Some(Different("/".into()))),
             ("+/a +/a/x -/a/x", "+/a +/a/x | . .", Some(Unknown("/a/x".into()))),
-            // These could have come of the own history.
+            // These could be continuations of the own history.
             ("+/a +/a/new", "+/a | . +/a/x -/a/x", None),
             ("+/a =/a", "+/a | . =/a =/a", None),
         ] {
@@ -343,7 +346,7 @@ mod tests {
             ..ProptestConfig::default()
         })]
 
-        /// Danger: a member refuses the snapshot of its own ensemble, because of writes of its own that were never committed.
+        /// Danger: a member refuses its own ensemble's snapshot, because of its own uncommitted writes.
         #[test]
         fn a_true_continuation_is_never_contradicted(committed in writes(), stray in writes(), later in writes()) {
             let (through, committed) = (Zxid(committed.len() as i64), committed.join(" "));

@@ -1,16 +1,16 @@
-//! The tree's digest, which is the same for equal trees (rows P33, P34; Java's `DigestCalculator`, version 2,
+//! The tree's digest, which is equal for equal trees (rows P33, P34; Java's `DigestCalculator`, version 2,
 //! and `AdHash`).
 //!
-//! The digest of a tree is the sum of its nodes' digests, so a change of one node costs the hash of that node and not
-//! a walk: its old digest is subtracted and its new digest is added. Each node keeps its own part beside its record,
-//! and CRC-32 is linear: where only counters change (a parent's, with each child that comes or goes) the new part is
-//! the old one combined with the CRC of the *difference*, whatever the length of path and data.
+//! It is the sum of a CRC-32 of each node's path, data and stat. Each node stores its CRC, so a change
+//! subtracts the old one and adds the new one. CRC-32 is linear: if only the stat changes, as a parent's does
+//! with each child, the new CRC is the old one combined with the CRC of the stat's *difference*.
 //!
-//! There are two sums: after the last applied transaction, and after the last prepared one, which is what a leader
-//! writes into the transaction. Each server compares the sums when it applies the transaction.
+//! There are two sums: after the last applied transaction, and after the last prepared one. A leader writes
+//! the second into each transaction, and each server compares it with its first after applying.
 //!
-//! Apache hashes a path in Java's default charset. Before Java 18 that is ASCII under `LC_ALL=C`, with `?` for every other
-//! character. A digest of that kind matches too. It is computed by one walk at the first mismatch, and kept up to date from then on.
+//! Apache hashes a path in Java's default charset. Before Java 18 that is ASCII under `LC_ALL=C`, with `?`
+//! for every other character. Such a digest matches too. Its offset from ours is computed by one walk at the
+//! first mismatch, and kept up to date from then on.
 
 use crate::{
     Tree, path,
@@ -26,11 +26,11 @@ use std::{
 };
 use zkfast_wire::{StatPersisted, Zxid, txn::TxnDigest};
 
-/// The `digestVersion` that goes with it on disk and on the wire.
+/// The `digestVersion` of this digest, on disk and on the wire.
 pub const DIGEST_VERSION: i32 = 2;
-/// Every so many transactions the digest is remembered (Java's `DIGEST_LOG_INTERVAL`).
+/// The digest is recorded for the command `hash` at this interval of zxids (Java's `DIGEST_LOG_INTERVAL`).
 const LOG_INTERVAL: i64 = 128;
-/// So many are remembered (Java's `DIGEST_LOG_LIMIT`): 24 kB.
+/// The most digests that are recorded (Java's `DIGEST_LOG_LIMIT`): 24 kB.
 const LOG_MAX: usize = 1024;
 /// Bytes of a stat in a node's hash.
 const STAT_BYTES: usize = 60;
@@ -40,8 +40,9 @@ const COPIED_BYTES_MAX: usize = 256;
 /// A new hasher detects the CPU's features, and a clone does not.
 static HASHER: LazyLock<Hasher> = LazyLock::new(Hasher::new);
 
-/// Everything below `/zookeeper` counts 0: Apache's quota statistics differ between servers.
-fn counts(path: &str) -> bool {
+/// Nodes below `/zookeeper` are left out of the digest, because Apache's quota statistics differ between
+/// servers.
+fn is_hashed(path: &str) -> bool {
     !path.starts_with("/zookeeper/")
 }
 
@@ -63,7 +64,7 @@ fn stat_bytes(stat: &StatPersisted) -> [u8; STAT_BYTES] {
 /// The digest of one node.
 #[inline(always)]
 pub(crate) fn node_crc(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
-    if counts(path) { crc_of(path, data, stat) } else { 0 }
+    if is_hashed(path) { crc_of(path, data, stat) } else { 0 }
 }
 
 #[inline(always)]
@@ -84,27 +85,28 @@ fn crc_of(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
     crc.finalize()
 }
 
-/// The digest of a node with a stat of zeros. Most of the work, and it does not depend on the order of writes.
+/// The CRC of a node with a stat of zeros. It is most of the work, and does not depend on the order of
+/// writes.
 pub(crate) fn content_crc(path: &str, data: Option<&[u8]>) -> u32 {
     crc_of(path, data, &StatPersisted::default())
 }
 
-/// Computes by which bits a node's CRC changes with its stat.
+/// Computes the bits by which a node's CRC changes with its stat.
 #[derive(Debug)]
 struct StatHasher(Hasher);
 
 impl Default for StatHasher {
     fn default() -> Self {
-        // The crate inverts the register at either end; a difference must go through without.
+        // crc32fast inverts the register before and after hashing. A difference needs neither inversion.
         Self(Hasher::new_with_initial(u32::MAX))
     }
 }
 
 impl StatHasher {
-    /// From a stat of zeros to this one.
+    /// The change from a stat of zeros to this stat.
     #[inline(always)]
     fn of(&self, stat: &StatPersisted) -> u32 {
-        // Zeros in front change nothing where the register starts at 0; whole steps of 16 bytes are the fastest.
+        // Leading zeros do not change a register of 0, and multiples of 16 bytes hash fastest.
         let mut bytes = [0; 64];
         bytes[64 - STAT_BYTES..].copy_from_slice(&stat_bytes(stat));
         let mut hasher = self.0.clone();
@@ -128,8 +130,8 @@ impl StatHasher {
     }
 }
 
-/// The CRC that `prepare` has computed for a change of a node. It holds if the node's CRC is `before`, as `prepare` expected.
-/// Otherwise the CRC is recomputed, so that the difference shows as a mismatch.
+/// The CRC that `prepare` has computed for a change of a node. It is valid only if the node's CRC is
+/// `before`. Otherwise the CRC is recomputed, so that the difference shows as a mismatch.
 #[derive(Clone, Copy)]
 pub(crate) struct PlannedCrc {
     pub(crate) before: u32,
@@ -147,7 +149,7 @@ pub(crate) fn node_digest(node: &NodeRef<'_>) -> u64 {
 #[cold]
 fn ascii_offset_of(node: &NodeRef<'_>) -> i64 {
     let path = node.path();
-    if path.is_ascii() || !counts(path) {
+    if path.is_ascii() || !is_hashed(path) {
         return 0;
     }
     let ascii = path.replace(|character: char| !character.is_ascii(), "?");
@@ -163,7 +165,7 @@ fn all_nodes(znodes: &Znodes) -> impl Iterator<Item = NodeRef<'_>> {
     subtree(Some(root))
 }
 
-/// A digest and the transaction behind which the tree had it.
+/// The tree's digest after one transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LoggedDigest {
     /// The transaction.
@@ -181,19 +183,20 @@ pub struct DigestDifference {
     pub delta: i64,
 }
 
-/// The sums, kept by the writer.
+/// The two sums, and the results of comparing them. Only the writer uses it.
 #[derive(Debug, Default)]
 pub(crate) struct Digests {
     /// `digest.enabled`.
     pub(crate) is_enabled: bool,
     applied: u64,
-    prepared: u64,
+    /// The sum after the last prepared transaction.
+    pub(crate) prepared: u64,
     /// The sum of [`ascii_offset_of`] over the applied nodes. Unset until a digest differs from `applied`.
     ascii_offset: OnceLock<i64>,
-    /// A loaded snapshot may be fuzzy up to this transaction (P30), behind which it has this digest (P25).
+    /// A loaded snapshot may be fuzzy up to this transaction (P30), after which it has this digest (P25).
     expected: Option<LoggedDigest>,
-    /// The snapshot's digest was not the tree's behind this transaction: damage, or only a snapshot that was one transaction
-    /// ahead of what it says. The next transaction of another server decides.
+    /// After this transaction, the tree did not have the snapshot's digest. The snapshot is damaged, or was
+    /// one transaction ahead of its digest. The next transaction from another server shows which.
     suspect: Option<Zxid>,
     /// The tree was loaded from a snapshot that may already contain any number of the next transactions.
     is_fuzzy: bool,
@@ -215,18 +218,18 @@ impl Digests {
         Self { is_enabled, ..Self::default() }
     }
 
-    /// A node as it is about to be: what it will count.
+    /// The CRC that a node with these contents will have.
     pub(crate) fn crc(&self, path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
         if self.is_enabled { node_crc(path, data, stat) } else { 0 }
     }
 
-    /// The same from its [`content_crc`].
+    /// Like `crc`, but from the node's [`content_crc`].
     #[inline(always)]
     pub(crate) fn crc_of_content(&self, path: &str, content_crc: u32, stat: &StatPersisted) -> u32 {
-        if self.is_enabled && counts(path) { content_crc ^ self.stats.of(stat) } else { 0 }
+        if self.is_enabled && is_hashed(path) { content_crc ^ self.stats.of(stat) } else { 0 }
     }
 
-    /// The same for a node of which only the stat changes.
+    /// The new CRC of a node whose stat changes, and whose CRC was `crc`.
     #[inline(always)]
     pub(crate) fn crc_of_stat(
         &self,
@@ -235,20 +238,21 @@ impl Digests {
         before: &StatPersisted,
         after: &StatPersisted,
     ) -> u32 {
-        if self.is_enabled && counts(path) { crc ^ self.stats.between(before, after) } else { 0 }
+        if self.is_enabled && is_hashed(path) { crc ^ self.stats.between(before, after) } else { 0 }
     }
 
-    /// A prepared transaction makes a node count `after` instead of `before`; 0 where there is none.
+    /// Replaces a node's CRC in the prepared sum. The CRC of a missing node is 0.
     pub(crate) fn prepare(&mut self, before: u32, after: u32) {
         self.prepared = self.prepared.wrapping_sub(before.into()).wrapping_add(after.into());
     }
 
-    /// The same for one that is applied.
+    /// Replaces a node's CRC in the applied sum.
     pub(crate) fn apply(&mut self, before: u32, after: u32) {
         self.applied = self.applied.wrapping_sub(before.into()).wrapping_add(after.into());
     }
 
-    /// Call with -1 before a node's CRC or data changes or the node is deleted, and with 1 once the node has its new CRC.
+    /// Maintains `ascii_offset`. Call it with -1 before a node changes or is deleted, and with 1 once the
+    /// node has its new CRC.
     #[inline(always)]
     pub(crate) fn count_as_ascii(&mut self, node: &NodeRef<'_>, sign: i64) {
         if let Some(offset) = self.ascii_offset.get_mut() {
@@ -256,7 +260,7 @@ impl Digests {
         }
     }
 
-    /// An applied change of a node's stat gives it this CRC.
+    /// Gives a node whose stat changes its new CRC.
     #[inline(always)]
     pub(crate) fn apply_stat(&mut self, node: &NodeRef<'_>, crc: u32) {
         self.count_as_ascii(node, -1);
@@ -273,7 +277,7 @@ impl Digests {
         offset == 0 || offset == *self.ascii_offset.get_or_init(walk)
     }
 
-    /// The children of `parent` are about to change.
+    /// Updates the CRC of `parent`, whose counters are about to become `children`.
     #[inline(always)]
     pub(crate) fn apply_children(
         &mut self,
@@ -300,7 +304,7 @@ impl Digests {
         self.apply_stat(parent, crc);
     }
 
-    /// The node has just been created, or has new data.
+    /// Updates the CRC of a node that has just been created, or has new data.
     #[inline(always)]
     pub(crate) fn apply_data(
         &mut self,
@@ -321,23 +325,13 @@ impl Digests {
         self.count_as_ascii(node, 1);
     }
 
-    /// The sum after the last prepared transaction.
-    pub(crate) fn prepared(&self) -> u64 {
-        self.prepared
-    }
-
-    /// Takes back what was prepared since the sum was `prepared`.
-    pub(crate) fn roll_back(&mut self, prepared: u64) {
-        self.prepared = prepared;
-    }
-
-    /// Nothing is prepared that is not applied.
+    /// Call this when no prepared transaction remains unapplied.
     pub(crate) fn forget_prepared(&mut self) {
         self.prepared = self.applied;
     }
 
-    /// Compares behind a transaction that carried `digest` (P34). One that was prepared here says nothing of what
-    /// others have.
+    /// Compares the sum with the `digest` in the transaction just applied (P34). A transaction that was
+    /// prepared here proves nothing about other servers.
     #[inline]
     pub(crate) fn check(
         &mut self,
@@ -354,7 +348,7 @@ impl Digests {
         }
         let digest = digest.filter(|digest| digest.version == DIGEST_VERSION);
         if let Some(expected) = self.expected {
-            // Inside a fuzzy snapshot the tree is ahead of its transactions: nothing can be compared.
+            // Within a fuzzy snapshot's range, the tree is ahead of its transactions and cannot be compared.
             if zxid < expected.zxid {
                 return;
             }
@@ -369,7 +363,7 @@ impl Digests {
             }
             self.log.push_back(LoggedDigest { zxid, digest: self.applied as i64 });
         }
-        // What the suspect transaction itself carried is what the snapshot said.
+        // The suspect transaction carries the snapshot's own digest, so it proves nothing new.
         let Some(digest) = digest.filter(|_| self.suspect != Some(zxid)) else { return };
         match self.matches(digest.digest, znodes) {
             true => (self.suspect, self.difference) = (None, None),
@@ -392,7 +386,7 @@ impl Digests {
         }
     }
 
-    /// No later transaction can explain a suspected mismatch, so it counts.
+    /// Counts a suspected mismatch, because no later transaction can explain it.
     fn settle(&mut self) {
         self.is_fuzzy = false;
         if let Some(zxid) = self.suspect.take() {
@@ -403,13 +397,13 @@ impl Digests {
 }
 
 impl Tree {
-    /// The digest of the tree behind the last applied transaction, version 2. Kept up to date by the apply step; with
-    /// digests disabled it is counted anew, about 0.1 us a node.
+    /// The digest of the tree after the last applied transaction. With digests disabled it is computed by a
+    /// walk, at about 0.1 µs per node.
     pub fn digest(&self) -> i64 {
         if self.digests.is_enabled { self.digests.applied as i64 } else { self.recounted_digest() }
     }
 
-    /// The same by a walk over all nodes: to test the sum that is kept. An [`crate::SnapshotWriter`] computes it too.
+    /// Computes the digest by a walk over all nodes, to test the running sum. A snapshot does that too.
     pub fn recounted_digest(&self) -> i64 {
         all_nodes(&self.znodes).map(|node| node_digest(&node)).fold(0, u64::wrapping_add) as i64
     }
@@ -423,8 +417,9 @@ impl Tree {
         }
     }
 
-    /// Transactions and snapshots whose digest was not the tree's (`digest_mismatches_count`, P34), and the last of them.
-    /// The tree goes on, as in Apache; the caller says so in its log.
+    /// The number of transactions and snapshots whose digest differed from the tree's
+    /// (`digest_mismatches_count`, P34), and the last of them. The tree stays in use, as in Apache. The
+    /// caller logs the mismatch.
     pub fn digest_mismatches(&self) -> (u64, Option<Zxid>) {
         (self.digests.mismatches, self.digests.last_mismatch)
     }
@@ -435,23 +430,24 @@ impl Tree {
         self.digests.comparisons
     }
 
-    /// The digests remembered for `hash` (P34), oldest first: behind every 128th transaction, at most 1024.
+    /// The digests for the command `hash` (P34), oldest first: after every 128th transaction, at most 1024.
     pub fn digest_log(&self) -> impl Iterator<Item = LoggedDigest> {
         self.digests.log.iter().copied()
     }
 
-    /// Sets the digest recorded in a loaded snapshot (P25): the tree has it after transaction `zxid`, which may be later
-    /// than the snapshot's own where the snapshot is fuzzy. To be called after [`Tree::set_last_applied`].
+    /// Sets the digest from a loaded snapshot (P25), which the tree must have after transaction `zxid`. For a
+    /// fuzzy snapshot, `zxid` may be later than the snapshot's own. Call this after
+    /// [`Tree::set_last_applied`].
     ///
-    /// A difference counts only once a later transaction of another server says the same, or
-    /// [`Tree::settle_digest`] is called. For Apache writes snapshots while it applies transactions, and first changes the
-    /// nodes, then remembers the digest: between the two a snapshot ends with a digest that is one transaction behind its
-    /// nodes. Applied again, that transaction changes nothing, and behind it the tree is as it should be. (Apache
-    /// itself then counts one mismatch, or two.)
+    /// A difference counts only once a later transaction from another server confirms it, or
+    /// [`Tree::settle_digest`] is called. The reason is that Apache changes the nodes first and records the
+    /// digest afterwards. A snapshot that ends between the two has a digest that lags by one transaction.
+    /// Replaying that transaction changes nothing, and the tree is correct after it. (Apache itself then
+    /// counts one or two mismatches.)
     pub fn expect_digest(&mut self, zxid: Zxid, version: i32, digest: i64) {
         self.digests.compared = self.last_applied;
-        // Apache may write one that is older than the snapshot, or 0 for a tree that never saw a transaction: they say
-        // nothing.
+        // Ignore a digest that is older than the snapshot, or that of a tree without transactions. Apache may
+        // write either.
         let is_void = zxid < self.last_applied || zxid <= Zxid::ZERO;
         if is_void || version != DIGEST_VERSION || !self.digests.is_enabled {
             return;
@@ -481,8 +477,8 @@ impl Tree {
         self.digests.is_damaged.load(Ordering::Relaxed)
     }
 
-    /// There is nothing to be applied any more that could say whether a snapshot's digest was only early
-    /// ([`Tree::expect_digest`]): it counts as a mismatch.
+    /// Counts a difference from [`Tree::expect_digest`] as a mismatch. Call this when no transaction is left
+    /// that could explain it.
     pub fn settle_digest(&mut self) {
         self.digests.settle();
     }

@@ -1,8 +1,9 @@
-//! The part of preparing a write that needs neither the tree nor the order: decoding, checks of paths and ACLs, hashes of paths,
-//! and the digest of path and data.
+//! A *draft* is the part of preparing a write that needs neither the tree nor the order: decoding, validating
+//! paths and ACLs, hashing paths, and the CRC of path and data.
 //!
-//! A client core does this before it submits the write, so the pipeline does not have to. Any other write is drafted where it is
-//! prepared, by the same code. A draft refuses nothing by itself: it carries the error to its place among the checks of `prepare`.
+//! A client core drafts a write before it submits it, which saves time on the pipeline. The pipeline drafts
+//! other writes itself, with the same code. Drafting refuses nothing: an error is stored in the draft, and
+//! `prepare` returns it at the right place among its checks.
 
 use crate::{
     TreeConfig, acl, digest,
@@ -22,19 +23,20 @@ use zkfast_wire::{
     restoring, system_write,
 };
 
-/// Paths are copied out of a longer body. They outlive the write, and would keep all of it in memory.
+/// Paths share a request's body up to this length. They outlive the write, so they would keep a longer body
+/// in memory.
 const SHARED_BODY_BYTES_MAX: usize = 16 << 10;
 
-/// A draft may take twice the memory of its body, and this much more. Queues of writes are bounded by the bytes of their bodies.
+/// A draft may take twice the memory of its body, plus this much. Queues of writes count only their bodies.
 const EXTRA_BYTES_MAX: usize = 2048;
 
-/// The parts of a multi whose znodes are fetched into the caches before the first is prepared or applied.
+/// The most parts of a multi whose znodes are prefetched before the first is prepared or applied.
 pub(crate) const PARTS_PREFETCHED: usize = 64;
 
 /// A create, delete, setData or multi, ready for [`Tree::prepare_draft`](crate::Tree::prepare_draft).
 #[derive(Clone, Debug)]
 pub struct Draft {
-    /// Seed of the hashes in it.
+    /// The seed of its path hashes.
     pub(crate) hash_seed: u64,
     pub(crate) parts: Parts,
 }
@@ -65,17 +67,18 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// Of `data` at offset `start`.
+    /// The span of `data`, which begins at offset `start`.
     pub(crate) fn new(start: usize, data: Option<&[u8]>) -> Self {
         // Both are bounded by the length of a frame, which is an i32.
         Self { start: start as u32, length: data.map_or(-1, |data| data.len() as i32) }
     }
 
-    /// Of `data`, which is a slice of `body`.
+    /// The span of `data`, which is a slice of `body`.
     fn within(body: &[u8], data: Option<&[u8]>) -> Self {
         Self::new(data.map_or(0, |data| data.as_ptr().addr() - body.as_ptr().addr()), data)
     }
 
+    /// The data within `bytes`, the body or record to which the span refers.
     #[inline]
     pub(crate) fn of(self, bytes: &[u8]) -> Option<&[u8]> {
         let (start, length) = (self.start as usize, usize::try_from(self.length).ok()?);
@@ -87,12 +90,12 @@ impl Span {
 #[derive(Clone, Copy)]
 pub(crate) struct PartData<'a> {
     pub(crate) data: Option<&'a [u8]>,
-    /// Path and data with their lengths, if they are at hand so. A record has the same bytes.
+    /// The path and the data in their wire form, if available. They are copied into the record unchanged.
     pub(crate) encoded: Option<&'a [u8]>,
 }
 
 impl<'a> PartData<'a> {
-    /// Of a decoded request.
+    /// The data of a decoded request.
     pub(crate) fn of(request: &Request<'a>) -> Self {
         let data = match request {
             Request::Create(_, create) => create.data,
@@ -107,7 +110,7 @@ impl<'a> PartData<'a> {
         Self { data, encoded: None }
     }
 
-    /// Of a part that was drafted from `body`, where its data follows its path.
+    /// The data of a part that was drafted from `body`, where the data follows the path.
     #[inline]
     pub(crate) fn in_body(body: &'a [u8], part: &Part, span: Span) -> Self {
         let (data, start) = (span.of(body), span.start as usize);
@@ -134,13 +137,14 @@ pub(crate) enum PartKind {
     },
     SetData {
         version: i32,
-        /// See [`digest::content_crc`].
+        /// The CRC of the path and the new data.
         content_crc: u32,
     },
     Check {
         version: i32,
     },
-    /// It fails in any state of the tree; with `error`, unless its session is found wanting first.
+    /// The operation fails in any state of the tree: with `error`, unless the check of its session fails
+    /// first.
     Refused {
         needs: NeededSession,
         error: ErrorCode,
@@ -151,7 +155,7 @@ pub(crate) enum PartKind {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NeededSession {
     None,
-    /// A local one will do.
+    /// A local or a global session.
     Any,
     /// A session replicated to the whole ensemble.
     Global,
@@ -165,7 +169,7 @@ pub(crate) struct Create {
     /// Whether the path is valid, with its sequence number if it gets one.
     pub(crate) is_valid: bool,
     pub(crate) parent: Parent,
-    /// See [`digest::content_crc`]. Not known for a sequential znode.
+    /// The CRC of the path and the data. 0 for a sequential znode, whose path is not known yet.
     pub(crate) content_crc: u32,
     /// `None` for the open ACL without a TTL.
     pub(crate) options: Option<Box<CreateOptions>>,
@@ -173,10 +177,10 @@ pub(crate) struct Create {
 
 #[derive(Clone, Debug)]
 pub(crate) struct CreateOptions {
-    /// After its fix-up.
+    /// The ACL after its fix-up.
     pub(crate) acl: Vec<Acl<'static>>,
     pub(crate) ttl_ms: i64,
-    /// See [`restoring::counter_entry`].
+    /// The minimum for the parent's sequence counter, which a restore sets ([`restoring::counter_entry`]).
     pub(crate) parent_counter: Option<i32>,
 }
 
@@ -185,7 +189,7 @@ pub(crate) struct CreateOptions {
 #[repr(Rust, packed(4))]
 pub(crate) struct Parent {
     hash: u64,
-    /// Its path is the first so many bytes of the child's.
+    /// The parent's path is a prefix of the child's, with this length.
     path_bytes: u32,
 }
 
@@ -243,7 +247,7 @@ impl Part {
         }
     }
 
-    /// About how much memory it takes besides its path, bytes.
+    /// The approximate memory of the part without its path, in bytes.
     fn memory_bytes(&self) -> usize {
         let acl = match &self.kind {
             PartKind::Create(Create { options: Some(options), .. }) => &options.acl[..],
@@ -263,30 +267,19 @@ struct DraftSource<'a> {
     bytes_left: usize,
 }
 
-/// The settings of a tree that drafting needs. The tree and its readers share one.
+/// Drafts writes. The tree and its readers share one.
 #[derive(Debug)]
 pub(crate) struct Drafter {
-    hash_seed: u64,
+    config: TreeConfig,
     hasher: PathHasher,
-    extended_types: bool,
-    has_digests: bool,
-    record_bytes_max: usize,
-    acl_rules: acl::AclRules,
     /// Whether the tree prepares writes. A learner forwards them, and has no use for drafts.
     is_wanted: AtomicBool,
 }
 
 impl Drafter {
     pub(crate) fn new(config: &TreeConfig) -> Self {
-        Self {
-            hash_seed: config.hash_seed,
-            hasher: PathHasher::new(config.hash_seed),
-            extended_types: config.extended_types,
-            has_digests: config.has_digests,
-            record_bytes_max: config.record_bytes_max,
-            acl_rules: config.acl_rules.clone(),
-            is_wanted: AtomicBool::new(false),
-        }
+        let hasher = PathHasher::new(config.hash_seed);
+        Self { config: config.clone(), hasher, is_wanted: AtomicBool::new(false) }
     }
 
     pub(crate) fn set_wanted(&self, is_wanted: bool) {
@@ -296,7 +289,7 @@ impl Drafter {
         }
     }
 
-    /// See [`Reader::draft`](crate::Reader::draft).
+    /// Drafts a request. [`Reader::draft`](crate::Reader::draft) lists the cases that return `None`.
     #[inline(always)]
     pub(crate) fn draft(&self, op: OpCode, body: &Bytes, identities: &[Id<'static>]) -> Option<Draft> {
         let mut source = DraftSource {
@@ -311,7 +304,7 @@ impl Drafter {
             _ if op == OpCode::Check || !op.is_multi_part() => return None,
             _ => self.draft_next(op, false, &mut source, Parts::One)?,
         };
-        Some(Draft { hash_seed: self.hash_seed, parts })
+        Some(Draft { hash_seed: self.config.hash_seed, parts })
     }
 
     #[inline(never)]
@@ -335,7 +328,7 @@ impl Drafter {
     ) -> Option<T> {
         let body = source.body;
         let shared = Some(body).filter(|body| body.len() <= SHARED_BODY_BYTES_MAX);
-        // The most frequent write is not made a `Request` first, which is large.
+        // The frequent setData avoids building a `Request`, which is large.
         let (part, data) = if op == OpCode::SetData {
             let set = SetDataRequest::decode(&mut source.decoder).ok()?;
             let Cow::Borrowed(path) = set.path else { return None };
@@ -368,7 +361,7 @@ impl Drafter {
                 self.create(op, create, identities)
                     .map_or_else(|(needs, error)| refused(needs, error), PartKind::Create),
             ),
-            // T29.
+            // The checks of row T29 that need no tree.
             Request::Delete(delete) => (
                 &delete.path,
                 match self.parent(&delete.path).filter(|_| !path::is_protected(&delete.path)) {
@@ -397,7 +390,7 @@ impl Drafter {
         Part { path, hash, kind }
     }
 
-    /// The first third of T28.
+    /// The checks of a create that need no tree: the first third of row T28.
     fn create(
         &self,
         op: OpCode,
@@ -408,7 +401,7 @@ impl Drafter {
         let mode = DraftMode::from_flags(create.flags).ok_or(bad_arguments)?;
         let ttl_ms = if op == OpCode::CreateTtl { create.ttl_ms.unwrap_or(-1) } else { -1 };
         match mode.kind {
-            ModeKind::Ttl if !self.extended_types => {
+            ModeKind::Ttl if !self.config.extended_types => {
                 return Err((NeededSession::None, ErrorCode::UNIMPLEMENTED));
             }
             ModeKind::Ttl if (1..=TTL_MS_MAX).contains(&ttl_ms) => {}
@@ -440,16 +433,16 @@ impl Drafter {
         Ok(Create { op, mode, is_valid, parent, content_crc, options })
     }
 
-    /// A13. A list may take half of a record (J6): each `auth` becomes as many entries as the client has identities.
+    /// Fixes up an ACL (A13). Its size is limited (J6), because each `auth` entry becomes as many entries as
+    /// the client has identities.
     pub(crate) fn fix_up<'a>(
         &self,
         wanted: Option<&[Acl<'a>]>,
         identities: &[Id<'a>],
     ) -> Result<Vec<Acl<'a>>, ErrorCode> {
         let is_open = matches!(wanted, Some([only]) if *only == Acl::OPEN);
-        let bytes_max =
-            if self.record_bytes_max == 0 || is_open { usize::MAX } else { self.record_bytes_max / 2 };
-        acl::fix_up(&self.acl_rules, wanted, identities, bytes_max)
+        let bytes_max = if is_open { usize::MAX } else { self.config.list_bytes_max() };
+        acl::fix_up(&self.config.acl_rules, wanted, identities, bytes_max)
     }
 
     fn parent(&self, path: &str) -> Option<Parent> {
@@ -458,12 +451,13 @@ impl Drafter {
     }
 
     fn content_crc(&self, path: &str, data: Option<&[u8]>) -> u32 {
-        if self.has_digests { digest::content_crc(path, data) } else { 0 }
+        if self.config.has_digests { digest::content_crc(path, data) } else { 0 }
     }
 }
 
-/// Whether the path of a request with data is not what its body has, because it was no UTF-8. Such a request gets no draft: a draft
-/// takes path and data from the body, where one follows the other. A request whose data is not in its body must answer `true`, too.
+/// Whether decoding has changed the path of a request with data, because it was not UTF-8. Such a request
+/// gets no draft, since a draft copies path and data from the body as one piece. A future request whose data
+/// is not in its body must return `true` too.
 fn differs_from_body(request: &Request<'_>) -> bool {
     let path = match request {
         Request::Create(_, create) => &create.path,

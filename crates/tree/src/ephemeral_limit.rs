@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use std::collections::VecDeque;
 use zkfast_wire::{ErrorCode, Id, SessionId, Zxid};
 
-/// Sessions whose refusals are kept until they are reported.
+/// The most sessions whose refusals are kept until they are reported.
 const REFUSED_MAX: usize = 64;
 
 /// The refused creates of one session.
@@ -25,9 +25,9 @@ pub struct RefusedEphemerals {
 /// The prepared changes of the sessions' counts. Empty without a limit.
 #[derive(Debug, Default)]
 pub(crate) struct EphemeralChanges {
-    /// Oldest first. Applied ones are removed at the next use.
+    /// Each is +1 or -1, oldest first. Applied changes are removed at the next use.
     changes: VecDeque<(Zxid, SessionId, i64)>,
-    /// Their sums, where not 0.
+    /// The sum of each session's changes, unless it is 0.
     sums: HashMap<SessionId, i64>,
     refused: Vec<RefusedEphemerals>,
 }
@@ -70,7 +70,7 @@ impl EphemeralChanges {
 }
 
 impl Tree {
-    /// The limit, for a reload. Creates that were prepared without a limit count only once they are applied.
+    /// The limit, which a reload changes. Creates that were prepared without a limit count only once applied.
     pub fn session_ephemerals_max(&mut self) -> &mut Option<std::num::NonZeroU32> {
         &mut self.config.session_ephemerals_max
     }
@@ -82,10 +82,10 @@ impl Tree {
         session: SessionId,
         identities: &[Id<'static>],
     ) -> Result<(), ErrorCode> {
-        let Some(most) = self.config.session_ephemerals_max else { return Ok(()) };
+        let Some(limit) = self.config.session_ephemerals_max else { return Ok(()) };
         self.ephemeral_changes.forget_through(self.last_applied);
         let prepared = self.ephemeral_changes.sums.get(&session).copied().unwrap_or(0);
-        if self.owned.count_of(session) as i64 + prepared >= most.get().into() {
+        if self.owned.count_of(session) as i64 + prepared >= limit.get().into() {
             self.ephemeral_changes.note_refusal(session, identities);
             return Err(ErrorCode::QUOTA_EXCEEDED);
         }

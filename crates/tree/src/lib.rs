@@ -1,16 +1,15 @@
 //! The replicated state: znodes, sessions and ACLs. It has three operations.
 //!
-//! * [`Tree::prepare`] turns a request into a transaction: it checks the request against the applied state with what is
-//!   under way on top, and writes one record, always (a refusal is a record too, T27).
-//! * [`Tree::apply`] is the only place where state changes. Leaders, followers and recovery apply the same bytes.
-//! * [`Reader`] reads, on any core, at a view of its own, without a lock and without waiting for the writer.
+//! * [`Tree::prepare`] turns a request into a transaction. It validates the request against the applied state
+//!   and the prepared changes, and always writes one record: a refusal is a record too (T27).
+//! * [`Tree::apply`] alone changes the state. Leaders, followers and recovery apply the same bytes.
+//! * [`Reader`] reads on any core at its own view, without a lock and without waiting for the writer.
 //!
-//! Pure: no clock, no randomness, no file, no socket, no thread. Time, session ids and zxids come in as arguments. The
-//! crate does not deal with epochs, peers or connections. Nothing depends on the order of a hash table.
+//! The crate uses no clock, randomness, file, socket or thread: times, session ids and zxids are arguments.
+//! It knows no epochs, peers or connections, and no result depends on the order of a hash table.
 //!
-//! Modules: `path` names; `acl` lists and checks; `session` ids, passwords, deadlines; `owned` nodes that are deleted
-//! automatically; `draft` work done ahead of `prepare`; `overlay` prepared changes; `plan` how they are applied; `prepare`,
-//! `apply`, `read`; `watch` which core to wake; `snapshot` snapshots; `load` and `replay` recovery; `digest`;
+//! A write passes through the modules `draft`, `prepare`, `overlay` (prepared changes), and `plan` or
+//! `apply`. Recovery uses `snapshot`, `load` and `replay`. The znodes are stored by `zkfast-mvcc`.
 //! `continuity` whether one tree can be a later state of another; `quota` subtree usage; `znodes` the version store (`zkfast-mvcc`).
 #![forbid(unsafe_code)]
 
@@ -55,10 +54,8 @@ pub use session::{ExpiryQueue, Sessions};
 pub use snapshot::{EphemeralParent, SnapshotDecodeError, SnapshotWriter};
 pub use snapshot_index::SnapshotIndex;
 pub use watch::PrefixHasher;
-pub use zkfast_mvcc::{
-    Block, HeapUsage, Pin, Release, prefetch_bytes, prefetch_next_read, prefetch_next_write,
-};
-pub use zkfast_mvcc::{GrowthListener, NodeRef};
+pub use zkfast_mvcc::{GrowthListener, HeapUsage, NodeRef, Pin, Release};
+pub use zkfast_mvcc::{prefetch_bytes, prefetch_next_read, prefetch_next_write};
 
 use acl::AclRules;
 use acl_table::AclTable;
@@ -68,7 +65,7 @@ use overlay::Overlay;
 use owned::{Owned, Owner};
 use quota::Quotas;
 use std::sync::{Arc, atomic};
-use watch::{Interest, InterestBooks};
+use watch::Interest;
 use zkfast_wire::{Ensemble, SessionId, Zxid};
 use znodes::Znodes;
 
@@ -83,17 +80,17 @@ pub struct TreeConfig {
     pub skip_acl: bool,
     /// `reconfigEnabled`: without it a reconfig is refused with -123.
     pub reconfig_enabled: bool,
-    /// `digest.enabled`: transactions carry the tree's digest, and those that come are compared (P34).
+    /// `digest.enabled`: transactions carry the tree's digest, and received digests are compared (P34).
     pub has_digests: bool,
-    /// `localSessionsEnabled`: whoever names a session that the database does not know may write, but make no ephemerals
-    /// (S15): another server of the ensemble vouches for it.
+    /// `localSessionsEnabled`: a session that the tree does not know may write, because it may be local to
+    /// another server. It may not create ephemerals (S15).
     pub local_sessions: bool,
-    /// `enforceQuota`: hard limits refuse (T42); without it they are only counted against.
+    /// `enforceQuota`: hard limits refuse writes (T42). Without it, usage is only counted.
     pub enforces_quotas: bool,
     /// `maxSessionEphemerals`.
     pub session_ephemerals_max: Option<std::num::NonZeroU32>,
-    /// Bytes of the longest transaction to be made; 0 for any. Who reads the log refuses longer ones: with Apache's
-    /// defaults above 2 MiB (J6).
+    /// The longest transaction to prepare, in bytes; 0 for no limit. Readers of the log refuse longer
+    /// records: Apache does so above 2 MiB by default (J6).
     pub record_bytes_max: usize,
     /// Which ACL schemes exist.
     pub acl_rules: AclRules,
@@ -101,7 +98,14 @@ pub struct TreeConfig {
     pub growth: Option<GrowthListener>,
 }
 
-/// The writer's half: owned by the pipeline core.
+impl TreeConfig {
+    /// The most bytes that a list of paths or of ACL entries may take in a record: half of it (J6).
+    fn list_bytes_max(&self) -> usize {
+        if self.record_bytes_max == 0 { usize::MAX } else { self.record_bytes_max / 2 }
+    }
+}
+
+/// The writer's side of the tree, which the pipeline owns.
 pub struct Tree {
     config: TreeConfig,
     znodes: Znodes,
@@ -113,7 +117,7 @@ pub struct Tree {
     digests: Digests,
     quotas: Quotas,
     ephemeral_changes: ephemeral_limit::EphemeralChanges,
-    /// See [`Tree::take_refused_sequentials`].
+    /// Parents whose sequence counters are used up, with their refused creates.
     refused_sequentials: Vec<(String, u64)>,
     last_applied: Zxid,
     last_prepared: Zxid,
@@ -123,15 +127,15 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// The tree of an empty disk: `/`, `/zookeeper`, its `quota` and `config` (T2).
+    /// The tree of a new server: `/`, `/zookeeper`, `/zookeeper/quota` and `/zookeeper/config` (T2).
     pub fn new(config: TreeConfig) -> Self {
         let mut tree = Self::empty(config);
         tree.add_system_nodes();
         tree
     }
 
-    /// Puts a configuration into `/zookeeper/config` (T44) that no transaction in this history has made, such as an ensemble's
-    /// first one. Nothing else of the tree changes. To be called while nobody reads.
+    /// Stores a membership in `/zookeeper/config` (T44) without a transaction, for example an ensemble's
+    /// first one. Nothing else in the tree changes. Call it only while no reader reads.
     pub fn set_config(&mut self, text: &str, version: Zxid, time_ms: i64) {
         let key = self.znodes.key(path::CONFIG);
         let last = self.last_applied;
@@ -149,13 +153,13 @@ impl Tree {
             .filter(|ensemble| !ensemble.members.is_empty())
     }
 
-    /// As [`Self::shows_members`], and compares the TLS ports too.
+    /// Like [`Self::shows_members`], but also compares the TLS ports.
     pub fn shows_lines(&self, lines: &Ensemble) -> bool {
         self.shows_members(lines) && self.members().is_none_or(|shown| shown.to_string() == lines.to_string())
     }
 
-    /// Whether `/zookeeper/config` has this configuration, or what a client has written over it since.
-    /// TLS ports are ignored.
+    /// Whether `/zookeeper/config` holds this membership, or a client has overwritten it since. Ignores TLS
+    /// ports.
     pub fn shows_members(&self, ensemble: &Ensemble) -> bool {
         let stat = self.node(path::CONFIG).map(|node| node.persisted());
         let is_overwritten =
@@ -188,21 +192,17 @@ impl Tree {
         }
     }
 
-    /// A reader for one core, at the last applied transaction. It must [`publish`](Reader::publish) once a turn: until
-    /// it does, the versions that it might need are kept.
+    /// A reader for one core, at the last applied transaction. It must [`publish`](Reader::publish) once a
+    /// turn, because the versions that it might need are kept until then.
     pub fn reader(&mut self) -> Reader {
-        Reader::new(
-            self.znodes.reading(false, None),
-            InterestBooks::new(self.interest.clone()),
-            self.drafter.clone(),
-        )
+        Reader::new(self.znodes.reading(false, None), &self.interest, &self.drafter)
     }
 
-    /// The same for a client core that may be [evicted](Self::evict).
+    /// An idle reader for a client core, which may be [evicted](Self::evict).
     pub fn reader_of(&mut self, core: u16) -> Reader {
         let mut reading = self.znodes.reading(false, Some(core));
         reading.idle();
-        Reader::new(reading, InterestBooks::new(self.interest.clone()), self.drafter.clone())
+        Reader::new(reading, &self.interest, &self.drafter)
     }
 
     /// Stops keeping old versions for a stalled core. Its [idle](Reader::idle) reader cannot be activated
@@ -211,8 +211,8 @@ impl Tree {
         self.znodes.evict(core)
     }
 
-    /// The oldest epoch of the snapshots and of the readers that belong to no core; `None` if all are idle.
-    /// No replaced version is freed until this epoch advances.
+    /// The oldest reclamation epoch (unrelated to Zab's) of the snapshots and of the readers that belong to
+    /// no core; `None` if all are idle. No replaced version is freed until it advances.
     pub fn helpers_epoch(&self) -> Option<u64> {
         self.znodes.helpers_epoch()
     }
@@ -222,10 +222,7 @@ impl Tree {
         self.last_applied
     }
 
-    /// A loaded snapshot holds every transaction up to `zxid`: the next one applied is younger.
-    ///
-    /// # Panics
-    /// If something younger is applied already.
+    /// Records that a loaded snapshot holds every transaction up to `zxid`. Panics if a later one is applied.
     pub fn set_last_applied(&mut self, zxid: Zxid) {
         assert!(zxid >= self.last_applied, "state never goes back");
         self.last_applied = zxid;
@@ -234,19 +231,19 @@ impl Tree {
         self.znodes.finish(zxid);
     }
 
-    /// The node as the last applied transaction left it: for the core that owns the writer.
+    /// The node after the last applied transaction.
     pub fn node(&self, path: &str) -> Option<NodeRef<'_>> {
         self.znodes.node(self.znodes.key(path))
     }
 
-    /// Fetches into the caches what preparing or applying writes to these paths will touch. To be called with the paths
-    /// of a batch before its first request is prepared; on a tree of a million znodes it takes most of the waiting for
-    /// memory out of each (docs/internals/design-decisions.md, "Lists, counts and watches"). Has no other effect.
+    /// Prefetches the memory that writes to these paths will access. Call it for a whole batch before
+    /// preparing the first request. On a tree of a million znodes, it saves most of the cache misses
+    /// (docs/internals/design-decisions.md, "Lists, counts and watches").
     pub fn prefetch<P: AsRef<[u8]>>(&self, paths: impl IntoIterator<Item = P>) {
         self.prefetch_hashes(paths.into_iter().map(|path| self.znodes.hash(path.as_ref())));
     }
 
-    /// The same for drafts. The znodes of a multi are fetched when it is prepared.
+    /// Like [`prefetch`](Self::prefetch), for drafts. A multi is prefetched later, when it is prepared.
     pub fn prefetch_drafts<'d>(&self, drafts: impl Iterator<Item = &'d Draft>) {
         self.prefetch_hashes(drafts.filter_map(|draft| match &draft.parts {
             Parts::One(part, _) => Some(part.hash),
@@ -259,7 +256,7 @@ impl Tree {
         self.znodes.prefetch_hashes(hashes.inspect(|hash| self.overlay.prefetch(*hash)));
     }
 
-    /// The sessions of the database.
+    /// The global sessions.
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
     }
@@ -269,14 +266,14 @@ impl Tree {
         self.owned.of(session)
     }
 
-    /// Sessions that own ephemerals, ordered by id; some may not exist any more after a load (S8).
+    /// The sessions that own ephemerals, ordered by id. After a load, some of them may no longer exist (S8).
     pub fn ephemeral_owners(&self) -> Vec<SessionId> {
         self.owned.owners()
     }
 
     /// Number of ephemeral nodes (`zk_ephemerals_count`).
     pub fn ephemerals_count(&self) -> usize {
-        self.owned.ephemeral_count()
+        self.owned.ephemeral_count
     }
 
     /// Number of nodes as Apache counts them, the root twice (`zk_znode_count`, T4): 5 when fresh.
@@ -291,7 +288,7 @@ impl Tree {
 
     /// Number of distinct ACLs, without the open one.
     pub fn acl_count(&self) -> usize {
-        self.acls.len()
+        self.acls.lists().len()
     }
 
     /// Nodes with prepared, not yet applied changes.
@@ -304,32 +301,33 @@ impl Tree {
         self.znodes.waiting()
     }
 
-    /// Registered readers and snapshots, including those dropped since the writer last looked.
+    /// The registered readers and snapshots, including those dropped since the writer last scanned them.
     pub fn reader_count(&self) -> usize {
         self.znodes.reader_count()
     }
 
-    /// For an idle writer: frees old versions, deleted nodes and ACLs that no reader needs, in at most `steps_max` short steps.
-    /// Returns how many it took; after 0, nothing more can be freed until a reader moves on.
+    /// Frees old versions, deleted nodes and ACLs that no reader needs, in at most `steps_max` short steps.
+    /// Returns the steps taken. After 0, nothing more can be freed until a reader advances.
     pub fn reclaim(&mut self, steps_max: usize) -> usize {
         let steps = self.znodes.reclaim(steps_max);
         steps + self.acls.sweep(steps_max - steps)
     }
 
-    /// Frees at once every old version that no reader needs. Takes as long as it takes: for the end of recovery, measurements and tests.
+    /// Frees every old version that no reader needs, without a time limit: after recovery, and in tests.
     pub fn settle(&mut self) {
         self.znodes.settle();
         self.znodes.release_memory(Release::Regions, usize::MAX);
     }
 
-    /// Cores besides `known` that may have a watch on something that changed: OR of their bits. To be called after the batch was pushed to every lane.
+    /// The mask of the cores besides `known` that may watch one of the changes. Call it after the batch was
+    /// pushed to every lane.
     pub fn interested_cores<'c>(&self, changes: impl IntoIterator<Item = &'c Change>, known: u64) -> u64 {
         self.interest.cores_besides(known, changes, |path| self.znodes.key(path).hash)
     }
 
-    /// Looks at up to `look_max` containers and TTL nodes behind `after` in path order (empty: from the start) and
-    /// returns those that may go now (T21, T22), with the path to go on after: `None` when all have been looked at. The
-    /// caller posts a deleteContainer for each. Each look costs a look-up, so a round over many is made in parts.
+    /// Checks up to `look_max` containers and TTL nodes, in path order, starting after the path `after`.
+    /// Returns those that are due for deletion (T21, T22), and the `after` for the next call, or `None` at
+    /// the end. The caller submits a deleteContainer for each. Each check costs a lookup, hence the limit.
     pub fn reapable(
         &self,
         now_ms: i64,
@@ -349,9 +347,9 @@ impl Tree {
         (due, rest.map(str::to_owned))
     }
 
-    /// Whether the node is a container or a TTL node that may go now: it has no children, and a container had one
-    /// before, or was not touched for longer than `never_used_ms` (0 spares those that never had a child); a TTL node
-    /// was not set for longer than its time. Time is the wall clock in milliseconds (R16).
+    /// Whether the node is a childless container or TTL node that is due for deletion. A container is due if
+    /// it once had a child, or was not changed for over `never_used_ms` (0 disables that). A TTL node is due
+    /// if it was not set within its TTL. `now_ms` is the wall clock (R16).
     pub fn is_reapable(&self, path: &str, now_ms: i64, never_used_ms: i64) -> bool {
         let Some(node) = self.node(path) else { return false };
         let stat = node.persisted();

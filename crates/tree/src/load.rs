@@ -1,5 +1,5 @@
-//! Builds a tree from a snapshot in two halves that can run on different threads: [`NodeDecoder`] decodes znodes and computes their
-//! hashes and digests, and [`TreeLoader`] inserts them.
+//! Builds a tree from a snapshot in two stages that can run on different threads: [`NodeDecoder`] decodes
+//! znodes and computes their hashes and digests, and [`TreeLoader`] inserts them.
 
 use crate::{
     SnapshotDecodeError, Tree, TreeConfig,
@@ -13,17 +13,17 @@ use crate::{
 use hashbrown::HashMap;
 use zkfast_wire::{Acl, DecodeError, Decoder, Id, Perms, SessionId, StatPersisted};
 
-/// The list of a node whose list is missing from the map (P30, ZOOKEEPER-4846): nobody but a super user may do anything
-/// until the log, replayed, brings the list.
+/// The ACL of a node whose ACL id is missing from the snapshot's map (P30, ZOOKEEPER-4846). It allows only
+/// super users, until the replay of the log restores the real ACL.
 const MISSING: Acl<'static> = Acl { perms: Perms(0), id: Id::new("world", "anyone") };
 
 /// Bytes of the snapshot in one batch: about a millisecond of work, so that threads rarely wake each other.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// The place in the table of the znode this far ahead is fetched into the caches.
+/// The table entry of the znode this many places ahead is prefetched.
 const PREFETCHED_AHEAD: usize = 8;
 
-/// Fewer znodes fit into the smallest table.
+/// The table is sized in advance only above this many znodes. Fewer fit into the smallest table.
 const SIZED_FROM: usize = 8192;
 
 /// Consecutive znodes of a snapshot.
@@ -63,7 +63,7 @@ impl<'a> HashedNode<'a> {
     }
 }
 
-/// The half that needs no tree.
+/// The stage that decodes znodes. It needs no tree.
 #[derive(Clone)]
 pub struct NodeDecoder<'a> {
     decoder: Decoder<'a>,
@@ -86,10 +86,10 @@ impl<'a> NodeDecoder<'a> {
     }
 }
 
-/// The half that builds the tree. See [`load`](crate::snapshot::load).
+/// The stage that builds the tree. [`load`](crate::snapshot::load) shows how to use both stages.
 pub struct TreeLoader {
     tree: Tree,
-    /// By their numbers in the snapshot.
+    /// The ACLs, by their ids in the snapshot.
     lists: HashMap<i64, NodeAcl>,
     snapshot_bytes: usize,
     /// The number of znodes for which the table was last sized.
@@ -122,8 +122,8 @@ impl TreeLoader {
 
     /// Inserts the decoder's next batch.
     pub fn add(&mut self, NodeBatch(nodes): &NodeBatch<'_>) -> Result<(), SnapshotDecodeError> {
-        // Insertions into a table that is always nearly full take a third of the instructions. A snapshot does not state its number
-        // of znodes, so that is extrapolated.
+        // Inserting into a table that is always nearly full would take a third of the instructions. A
+        // snapshot does not state its number of znodes, so extrapolate it from the bytes read so far.
         let count = self.tree.znodes.count();
         if let Some(HashedNode { node, .. }) = nodes.first().filter(|_| count > self.expected.max(SIZED_FROM))
         {
@@ -135,7 +135,7 @@ impl TreeLoader {
         }
         for (index, hashed @ HashedNode { node, .. }) in nodes.iter().enumerate() {
             if let Some(ahead) = nodes.get(index + PREFETCHED_AHEAD) {
-                self.tree.znodes.prefetch_slot(ahead.hash, None);
+                self.tree.znodes.prefetch_entry(ahead.hash);
             }
             let list = match self.lists.get(&node.list) {
                 Some(list) => list.clone(),
@@ -165,8 +165,8 @@ impl TreeLoader {
 }
 
 impl Tree {
-    /// Adds what every tree has and a snapshot of an old version may lack: clients read `/zookeeper/config` when they
-    /// start (OP33).
+    /// Adds the system znodes that an old snapshot may lack. Clients read `/zookeeper/config` at startup
+    /// (OP33).
     pub(crate) fn add_system_nodes(&mut self) {
         let readable = self.acls.intern(&[Acl::READ_ONLY]);
         let open = [path::ROOT, path::ZOOKEEPER, path::QUOTA].map(|path| (path, 0, None));
@@ -178,11 +178,13 @@ impl Tree {
         self.digests.forget_prepared();
     }
 
-    /// Adds a znode. The root comes first, and replaces the bare root. False if the znode is there already, or its parent is not.
+    /// Adds a znode. The first must be the root, which replaces the empty root. Returns false if the znode
+    /// exists, or its parent does not.
     #[inline]
     fn load_node(&mut self, hashed: &HashedNode<'_>, acl: NodeAcl) -> bool {
         let HashedNode { node: SnapshotNode { ref path, data, ref stat, .. }, hash, parent, crc } = *hashed;
         let bytes = (path.len() + data.map_or(0, <[u8]>::len)) as u64;
+        // `data_bytes` is 0 until the root is loaded.
         if self.data_bytes > 0 {
             let (key, parent) = (Key { path, hash }, Key { path: &path[..parent.0], hash: parent.1 });
             let Some(mut parent) = self.znodes.node_mut(parent).filter(|parent| parent.other(key).is_none())

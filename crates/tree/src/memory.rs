@@ -1,11 +1,11 @@
-//! How much memory the tree takes, which requests would add to it, and how the writer limits the memory around it.
+//! The tree's memory: estimates its size, finds the requests that would increase it, and compacts it.
 //!
 //! The size is an estimate from counts that the tree keeps anyway. It depends only on the newest state: it is the same on every
 //! server, and falls with each delete, whatever readers and the allocator do.
 
-use crate::{Change, Reader, Tree, acl::acl_bytes, overlay::PendingZnode, path, watch::InterestBooks};
+use crate::{Change, Reader, Tree, acl::acl_bytes, overlay::PendingZnode, path};
 use hashbrown::{HashMap, HashSet};
-use zkfast_mvcc::{Block, Compacted, HeapUsage, Owner, Pin, Release};
+use zkfast_mvcc::{Compacted, HeapUsage, Owner, Pin, Release};
 use zkfast_wire::{Acl, Request, not_a_write, system_write};
 
 /// A znode besides its path and data: its slot, its version, its entry in the path table, and what the allocator rounds up.
@@ -58,40 +58,31 @@ impl TreeCounts {
 }
 
 impl Tree {
-    /// An estimate of the memory that znodes, ACLs and sessions take, in bytes, with what ending all sessions would need. Old versions
-    /// that wait for readers are not included.
+    /// The estimated memory of znodes, ACLs and sessions in bytes, plus the reserve for ending all sessions.
+    /// Old versions that readers retain are not included.
     pub fn memory_bytes(&self) -> u64 {
-        let ephemerals = self.owned.ephemeral_count() as u64;
+        let ephemerals = self.owned.ephemeral_count as u64;
         let counts = TreeCounts {
             znodes: self.znodes.count() as u64,
             owned: ephemerals + self.owned.reapable_count() as u64,
             ephemerals,
             sessions: self.sessions.len() as u64,
-            content_bytes: self.data_bytes + self.owned.path_bytes(),
+            content_bytes: self.data_bytes + self.owned.path_bytes as u64,
         };
         counts.memory_bytes() + self.znodes.acl_bytes()
     }
 
-    /// An optional reader that stays at the last applied transaction. Only the versions that it sees are kept for it.
+    /// A reader that stays at the last applied transaction, and retains only the versions that it sees. It is
+    /// *optional*: the server cancels it instead of slowing writes for it.
     pub fn pinned_reader(&mut self) -> Reader {
         let reading = self.znodes.reading(true, None);
         reading.make_optional();
-        Reader::new(reading, InterestBooks::new(self.interest.clone()), self.drafter.clone())
+        Reader::new(reading, &self.interest, &self.drafter)
     }
 
     /// The snapshots and pinned readers that are in progress, with the memory that each retains.
     pub fn pins(&self) -> impl Iterator<Item = Pin<'_>> {
         self.znodes.pins()
-    }
-
-    /// Copies the records for which `is_misplaced` holds to new memory, in about `steps_max` short steps. Readers notice nothing.
-    pub fn compact(&mut self, steps_max: usize, is_misplaced: impl FnMut(Block<'_>) -> bool) -> Compacted {
-        let done = self
-            .znodes
-            .compact(steps_max, is_misplaced, |node| self.owned.reallocate(node.owner(), node.path()));
-        self.znodes.take_moved_acls().for_each(|copy| self.acls.replace(copy));
-        self.znodes.reclaim(RECORDS_PER_STEP * steps_max);
-        done
     }
 
     /// Begins a pass of [`defragment`](Self::defragment), if that can free at least `bytes_min` bytes.
@@ -100,7 +91,7 @@ impl Tree {
         let acl_gain = Some(self.acls.gap_bytes()).filter(|bytes| *bytes > bytes_min / 2);
         let is_begun = self.znodes.begin_defragment(bytes_min.saturating_sub(acl_gain.unwrap_or(0)));
         if is_begun && acl_gain.is_some() {
-            self.znodes.move_acls_in_this_pass();
+            self.znodes.set_moving_acls(true);
             self.acls.forget_gaps();
         }
         is_begun
@@ -111,9 +102,9 @@ impl Tree {
         if self.znodes.is_moving_acls() { self.znodes.acl_bytes() } else { 0 }
     }
 
-    /// The rest of the current pass leaves the ACLs in place.
+    /// Makes the rest of the current pass leave the ACLs in place.
     pub fn stop_moving_acls(&mut self) {
-        self.znodes.stop_moving_acls();
+        self.znodes.set_moving_acls(false);
     }
 
     /// The free memory among the ACLs that [`defragment`](Self::defragment) can gather, as an estimate in
@@ -122,7 +113,8 @@ impl Tree {
         self.acls.gap_bytes()
     }
 
-    /// As [`compact`](Self::compact), for the records in the sparsest parts of the heap.
+    /// Continues the pass for about `steps_max` short steps: copies records out of the sparsest parts of the
+    /// heap. Readers are not affected.
     pub fn defragment(&mut self, steps_max: usize) -> Compacted {
         let done = self.znodes.defragment(steps_max, |node| self.owned.reallocate(node.owner(), node.path()));
         self.znodes.take_moved_acls().for_each(|copy| self.acls.replace(copy));
@@ -140,8 +132,8 @@ impl Tree {
         self.znodes.release_memory(release, regions_max)
     }
 
-    /// Whether the request would make the tree larger, after the prepared transactions. A request that fails because a znode
-    /// exists or is missing does not: clients rely on the usual NODEEXISTS and NONODE.
+    /// Whether the request would make the tree larger, after the prepared transactions. False for a request
+    /// that fails because a znode exists or is missing: clients rely on the usual NODEEXISTS and NONODE.
     pub fn would_grow(&self, request: &Request<'_>) -> bool {
         let parts = match request {
             Request::Multi(parts) => &parts[..],
@@ -173,8 +165,8 @@ impl Tree {
         })
     }
 
-    /// A znode as the prepared transactions leave it.
-    fn prepared_znode(&self, path: &str) -> Option<PendingZnode> {
+    /// A znode's state after the prepared transactions.
+    pub(crate) fn prepared_znode(&self, path: &str) -> Option<PendingZnode> {
         let key = self.znodes.key(path);
         match self.overlay.get(key) {
             Some(pending) => pending.exists.then(|| pending.clone()),
@@ -191,11 +183,11 @@ impl Tree {
             Request::Multi(parts) => {
                 // A znode that the multi deletes twice is subtracted once.
                 let mut deleted = HashSet::new();
-                let counts = |part: &&Request<'_>| match part {
+                let is_counted = |part: &&Request<'_>| match part {
                     Request::Delete(delete) => deleted.insert(delete.path.to_string()),
                     _ => true,
                 };
-                let parts: Vec<_> = parts.iter().filter(counts).collect();
+                let parts: Vec<_> = parts.iter().filter(is_counted).collect();
                 let is_deleted = |path: &str| deleted.contains(path);
                 let growth = |part: &&Request<'_>| match part {
                     // The old data has been subtracted with the delete.
@@ -270,12 +262,12 @@ fn length(data: Option<&[u8]>) -> i64 {
     data.map_or(0, <[u8]>::len) as i64
 }
 
-/// The znodes of all other create modes are listed by their path.
+/// Whether the create mode is plain persistent (OP34). Other znodes also need an entry in a list of paths.
 const fn is_persistent(flags: i32) -> bool {
     matches!(flags, 0 | 2)
 }
 
-/// The create modes of row OP34.
+/// Whether the create mode is sequential (OP34).
 const fn is_sequential(flags: i32) -> bool {
     matches!(flags, 2 | 3 | 6)
 }

@@ -1,11 +1,11 @@
 //! The changes of transactions that are prepared but not yet applied (Java's `outstandingChanges`).
 //!
-//! Lives on the core that prepares: the leader's or a standalone server's pipeline core. A request is checked against
-//! the applied tree with these changes on top, so that a thousand requests can be under way at once.
+//! The pipeline of a leader or standalone server validates each request against the applied tree with these
+//! changes laid over it, so that many requests can be in flight at once.
 //!
-//! It is a queue with an entry for each change of a znode, in zxid order, and hash chains through it, newest first. An entry leaves when
-//! its transaction is applied, so the overlay is as large as what is in flight. The entries of a transaction are also its
-//! [plan](crate::plan).
+//! The overlay is a ring buffer with one entry for each change of a znode, in zxid order. Hash chains, newest
+//! first, find the entries by path. An entry is removed when its transaction is applied. The entries of a
+//! transaction are also its [plan](crate::plan).
 
 use crate::{
     acl::NodeAcl,
@@ -20,17 +20,17 @@ use zkfast_wire::{SessionId, StatPersisted, Zxid};
 
 /// Entries that an empty overlay keeps memory for.
 const CAPACITY_KEPT: usize = 1 << 14;
-/// Entries that the first ring has space for.
+/// The capacity of the first ring.
 const CAPACITY_MIN: usize = 64;
-/// Hash chains for each place of the ring. Most are empty then.
-const CHAINS_PER_PLACE: usize = 4;
+/// With this many hash chains for each position in the ring, most chains are empty.
+const CHAINS_PER_POSITION: usize = 4;
 
 /// The state needed to validate requests on a node that prepared transactions touch.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingZnode {
     /// False once a delete is prepared.
     pub(crate) exists: bool,
-    /// Its ephemeral owner is that of `owner`.
+    /// Its `ephemeral_owner` is the stored form of `owner`.
     pub(crate) stat: StatPersisted,
     pub(crate) children: i32,
     /// Length of the data.
@@ -38,20 +38,20 @@ pub(crate) struct PendingZnode {
     pub(crate) owner: Owner,
     /// The node's contribution to the digest.
     pub(crate) crc: u32,
-    /// The ACL, if a prepared transaction gives the node one; otherwise the applied node's holds.
+    /// The ACL, if a prepared transaction sets one. Otherwise the applied node's ACL applies.
     pub(crate) acl: Option<NodeAcl>,
     /// Where the applied node was found.
     pub(crate) bookmark: Option<Bookmark>,
 }
 
 impl PendingZnode {
-    /// A node as it is applied.
+    /// The state of an applied node.
     #[inline(always)]
     pub(crate) fn of(node: &NodeRef<'_>, bookmark: Bookmark) -> Self {
         Self {
             exists: true,
             stat: node.persisted(),
-            children: node.child_count(),
+            children: node.num_children(),
             data_bytes: node.data_bytes(),
             owner: node.owner(),
             crc: node.crc(),
@@ -64,7 +64,7 @@ impl PendingZnode {
 /// The action taken when an entry is applied. Spans are those of the transaction's record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PlannedAction {
-    /// The transaction has no plan: its record says what to do.
+    /// The transaction has no plan, and is applied from its record.
     Unplanned,
     /// The next entry creates or deletes a child of this node.
     Parent,
@@ -114,20 +114,21 @@ impl Entry {
 /// An entry in its hash chain.
 struct Linked {
     entry: Entry,
-    /// The number of the entry before it in the chain.
+    /// The number of the next older entry in the chain.
     older: u64,
 }
 
 /// The prepared, not yet applied changes.
 ///
-/// Entries are numbered from 1. A chain ends at the first number that has left the queue, so an entry leaves without being unlinked.
+/// Entries are numbered from 1. A chain ends at the first number up to `popped`, so removing an entry needs
+/// no unlinking.
 #[derive(Default)]
 pub(crate) struct Overlay {
     /// The entries, each at its number modulo the length, which is 0 or a power of two.
     ring: Box<[Option<Linked>]>,
     /// By the low bits of a path's hash: the number of the chain's newest entry.
     chains: Box<[u64]>,
-    /// How many entries have left.
+    /// The number of entries that were removed.
     popped: u64,
     /// The number of the newest entry.
     pushed: u64,
@@ -136,12 +137,12 @@ pub(crate) struct Overlay {
     /// Prepared creations and closings of sessions: true while the session lives.
     sessions: HashMap<SessionId, (Zxid, bool)>,
     session_order: VecDeque<(Zxid, SessionId)>,
-    /// Entries that hold a prepared ephemeral; an upper bound, exact when 0.
+    /// An upper bound for the entries that hold a prepared ephemeral.
     ephemerals: usize,
 }
 
 impl Overlay {
-    /// Nodes with prepared changes. Goes through all entries.
+    /// The number of nodes with prepared changes. Visits all entries.
     pub(crate) fn len(&self) -> usize {
         (self.popped + 1..=self.pushed)
             .filter(|number| self.find(self.at(*number).entry.key()) == Some(*number))
@@ -149,7 +150,7 @@ impl Overlay {
     }
 
     #[inline(always)]
-    fn place(&self, number: u64) -> usize {
+    fn position(&self, number: u64) -> usize {
         number as usize & self.ring.len().wrapping_sub(1)
     }
 
@@ -160,7 +161,7 @@ impl Overlay {
 
     #[inline(always)]
     fn at(&self, number: u64) -> &Linked {
-        self.ring[self.place(number)].as_ref().expect("an entry that has not left")
+        self.ring[self.position(number)].as_ref().expect("an entry that has not left")
     }
 
     /// The pending state of a node, if any.
@@ -185,8 +186,8 @@ impl Overlay {
 
     /// Records that transaction `zxid`, which has no plan, leaves the node as `pending`.
     pub(crate) fn put(&mut self, key: Key<'_>, zxid: Zxid, pending: PendingZnode) {
-        if let Some(place) = self.find(key).map(|number| self.place(number))
-            && let Some(Linked { entry, .. }) = &mut self.ring[place]
+        if let Some(position) = self.find(key).map(|number| self.position(number))
+            && let Some(Linked { entry, .. }) = &mut self.ring[position]
             && entry.zxid == zxid
         {
             entry.pending = pending;
@@ -204,22 +205,23 @@ impl Overlay {
         }
         self.ephemerals += usize::from(matches!(entry.pending.owner, Owner::Session(_)));
         self.pushed += 1;
-        let (place, chain) = (self.place(self.pushed), self.chain(entry.hash));
+        let (position, chain) = (self.position(self.pushed), self.chain(entry.hash));
         let older = std::mem::replace(&mut self.chains[chain], self.pushed);
-        // The place is free. An assignment would build the entry elsewhere first, in case the drop of the old value panics.
-        std::mem::forget(self.ring[place].replace(Linked { entry, older }));
-        zkfast_mvcc::prefetch_next_write(&self.ring[place]);
+        // The position is free, so nothing leaks. An assignment would build the entry elsewhere first, in
+        // case dropping the old value panics.
+        std::mem::forget(self.ring[position].replace(Linked { entry, older }));
+        zkfast_mvcc::prefetch_next_write(&self.ring[position]);
     }
 
     #[cold]
     fn grow(&mut self) {
         let capacity = (2 * self.ring.len()).max(CAPACITY_MIN);
         let mut old = std::mem::replace(&mut self.ring, (0..capacity).map(|_| None).collect());
-        self.chains = vec![0; capacity * CHAINS_PER_PLACE].into();
+        self.chains = vec![0; capacity * CHAINS_PER_POSITION].into();
         for number in self.popped + 1..=self.pushed {
             let Linked { entry, .. } = old[number as usize % old.len()].take().expect("a full ring");
-            let (place, chain) = (self.place(number), self.chain(entry.hash));
-            self.ring[place] =
+            let (position, chain) = (self.position(number), self.chain(entry.hash));
+            self.ring[position] =
                 Some(Linked { entry, older: std::mem::replace(&mut self.chains[chain], number) });
         }
     }
@@ -227,10 +229,11 @@ impl Overlay {
     /// The oldest entry.
     #[inline(always)]
     pub(crate) fn oldest(&self) -> Option<&Entry> {
-        Some(&self.ring.get(self.place(self.popped + 1))?.as_ref()?.entry)
+        Some(&self.ring.get(self.position(self.popped + 1))?.as_ref()?.entry)
     }
 
-    /// Up to `count` of the oldest entries, unless an earlier call has returned the oldest one.
+    /// The next entries to prefetch: up to `count` of the oldest. `None` if an earlier call returned the
+    /// oldest.
     #[inline(always)]
     pub(crate) fn next_group(&mut self, count: u64) -> Option<impl Iterator<Item = &Entry>> {
         if self.popped < self.grouped {
@@ -248,20 +251,17 @@ impl Overlay {
         }
     }
 
-    /// Takes the oldest entry out, which is being applied.
-    ///
-    /// # Panics
-    /// If there is none.
+    /// Removes the oldest entry, which is being applied. Panics if there is none.
     #[inline(always)]
     pub(crate) fn pop(&mut self) -> Entry {
         self.popped += 1;
-        let Some(Linked { entry, .. }) = self.ring[self.place(self.popped)].take() else {
+        let Some(Linked { entry, .. }) = self.ring[self.position(self.popped)].take() else {
             panic!("the overlay is empty");
         };
         entry
     }
 
-    /// Whether a session is prepared to live or to be closed: `None` if neither.
+    /// `Some(true)` if the session's last prepared transaction creates it, and `Some(false)` if it closes it.
     #[inline(always)]
     pub(crate) fn session(&self, session: SessionId) -> Option<bool> {
         if self.sessions.is_empty() {
@@ -297,11 +297,11 @@ impl Overlay {
         paths
     }
 
-    /// Transaction `zxid` is applied: what it and earlier ones left is in the tree now.
+    /// Removes the entries up to transaction `zxid`, which has been applied.
     #[inline]
     pub(crate) fn applied(&mut self, zxid: Zxid) {
-        let is_next_younger = self.oldest().is_some_and(|next| next.zxid > zxid);
-        if !is_next_younger || !self.session_order.is_empty() {
+        let is_next_later = self.oldest().is_some_and(|next| next.zxid > zxid);
+        if !is_next_later || !self.session_order.is_empty() {
             self.drop_through(zxid);
         }
     }
@@ -324,11 +324,11 @@ impl Overlay {
         }
     }
 
-    /// A part of the multi `zxid` failed: everything is as before its first part (T33).
+    /// Removes the entries of the multi `zxid`, of which a part has failed (T33).
     pub(crate) fn roll_back(&mut self, zxid: Zxid) {
         while self.pushed > self.popped
             && let Some(Linked { entry, older }) =
-                self.ring[self.place(self.pushed)].take_if(|last| last.entry.zxid == zxid)
+                self.ring[self.position(self.pushed)].take_if(|last| last.entry.zxid == zxid)
         {
             self.chains[self.chain(entry.hash)] = older;
             self.pushed -= 1;
@@ -337,12 +337,6 @@ impl Overlay {
 
     /// Whether the newest entry belongs to this transaction.
     pub(crate) fn ends_with(&self, zxid: Zxid) -> bool {
-        self.pushed > self.popped
-            && self.ring[self.place(self.pushed)].as_ref().is_some_and(|last| last.entry.zxid == zxid)
-    }
-
-    /// Forgets everything.
-    pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+        self.pushed > self.popped && self.at(self.pushed).entry.zxid == zxid
     }
 }

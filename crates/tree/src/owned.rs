@@ -1,7 +1,7 @@
 //! Znodes that are deleted automatically: ephemerals by session, containers and TTL nodes (rows T16-T24).
 //!
-//! Lists of paths beside the tree, kept by the apply step. Ordered, so that results derived from them do not depend
-//! on a hash.
+//! The apply step keeps these lists of paths beside the tree. They are ordered, so that no result depends on
+//! a hash.
 
 use hashbrown::HashMap;
 use std::collections::BTreeSet;
@@ -9,13 +9,13 @@ pub use zkfast_mvcc::Owner;
 pub(crate) use zkfast_mvcc::TTL_MS_MAX;
 use zkfast_wire::SessionId;
 
-/// The paths by who owns them.
+/// The paths of these znodes, by their [`Owner`].
 #[derive(Debug, Default)]
 pub(crate) struct Owned {
     ephemerals: HashMap<SessionId, BTreeSet<Box<str>>>,
-    ephemeral_count: usize,
-    /// Of all paths here.
-    path_bytes: usize,
+    pub(crate) ephemeral_count: usize,
+    /// The total length of all paths in the lists.
+    pub(crate) path_bytes: usize,
     containers: BTreeSet<Box<str>>,
     ttls: BTreeSet<Box<str>>,
     pub(crate) ttls_created: u64,
@@ -75,11 +75,6 @@ impl Owned {
         self.ephemerals.get(&session).map_or(0, BTreeSet::len)
     }
 
-    /// Bytes of all paths here.
-    pub(crate) fn path_bytes(&self) -> u64 {
-        self.path_bytes as u64
-    }
-
     /// The ephemerals of a session, in path order.
     pub(crate) fn of(&self, session: SessionId) -> impl Iterator<Item = &str> {
         self.ephemerals.get(&session).into_iter().flatten().map(|path| &**path)
@@ -92,12 +87,7 @@ impl Owned {
         owners
     }
 
-    /// Number of ephemerals of all sessions.
-    pub(crate) fn ephemeral_count(&self) -> usize {
-        self.ephemeral_count
-    }
-
-    /// Containers and TTL nodes from `after` (exclusive) on, in path order: the reaper's round.
+    /// The containers and TTL nodes after the path `after`, in path order.
     pub(crate) fn reapable_from<'a>(&'a self, after: &'a str) -> impl Iterator<Item = &'a str> {
         use std::ops::Bound::{Excluded, Unbounded};
         let range = (Excluded(after), Unbounded);
@@ -121,7 +111,7 @@ impl Owned {
 mod tests {
     use super::*;
 
-    /// T17, T18: an owner read the wrong way deletes a container with a session, or keeps an ephemeral for ever.
+    /// T17, T18. Danger: a misread owner deletes a container with a session, or keeps an ephemeral forever.
     #[test]
     fn stored_owners_mean_what_java_means() {
         for (stored, extended, expected) in [

@@ -2,7 +2,7 @@
 //!
 //! Pure functions over text; they know no tree.
 
-/// The root, spelled as clients spell it. In files and digests it is the empty string (P22, P33).
+/// The root as clients write it. In files and digests it is the empty string (P22, P33).
 pub(crate) const ROOT: &str = "/";
 /// Parent of everything that the server keeps for itself.
 pub const ZOOKEEPER: &str = "/zookeeper";
@@ -24,15 +24,15 @@ pub(crate) fn is_valid(path: &str) -> bool {
         [b'/', ..] => {}
         _ => return false,
     }
-    // Both looks go through to the end, which is several bytes at a time; an early way out would be one at a time.
-    let is_odd = |byte: u8| !(0x20..0x7f).contains(&byte);
-    if bytes.iter().fold(false, |odd, &byte| odd | is_odd(byte)) && !path.chars().all(is_valid_character) {
+    // Both scans use `fold` without an early exit, so that the compiler can vectorize them.
+    let is_rare = |byte: u8| !(0x20..0x7f).contains(&byte);
+    if bytes.iter().fold(false, |any, &byte| any | is_rare(byte)) && !path.chars().all(is_valid_character) {
         return false;
     }
-    // An element that is empty, "." or ".." begins with a slash followed by a slash or a dot: rare enough to look twice.
+    // An element that is empty, "." or ".." begins with "//" or "/.". Only such rare paths are split.
     let pairs = bytes.iter().zip(&bytes[1..]);
-    let suspicious = pairs.fold(false, |odd, (&first, &second)| {
-        odd | ((first == b'/') & ((second == b'/') | (second == b'.')))
+    let suspicious = pairs.fold(false, |found, (&first, &second)| {
+        found | ((first == b'/') & ((second == b'/') | (second == b'.')))
     });
     !suspicious || path[1..].split('/').all(|name| !matches!(name, "" | "." | ".."))
 }
@@ -45,8 +45,8 @@ fn is_valid_character(character: char) -> bool {
     )
 }
 
-/// The text before the last slash, which is where Java looks for the parent (T8): `None` without any slash or with a
-/// NUL in the path. The empty text is the root and is returned as `/`.
+/// The text before the last slash, which Java takes for the parent (T8), or `/` if that text is empty. `None`
+/// if the path has no slash, or contains a NUL.
 pub fn parent(path: &str) -> Option<&str> {
     let slash = last_slash(path)?;
     if path.as_bytes().iter().fold(false, |found, &byte| found | (byte == 0)) {
@@ -55,7 +55,7 @@ pub fn parent(path: &str) -> Option<&str> {
     Some(if slash == 0 { ROOT } else { &path[..slash] })
 }
 
-/// Where the last slash is. Names are short, so a plain loop finds it sooner than a search by words.
+/// The index of the last slash. Names are short, so a plain loop is faster than `rfind`.
 fn last_slash(path: &str) -> Option<usize> {
     path.as_bytes().iter().rposition(|&byte| byte == b'/')
 }
@@ -96,7 +96,7 @@ pub(crate) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
 mod tests {
     use super::*;
 
-    /// A path that one replica accepts and another refuses splits the ensemble: T1 to the letter.
+    /// T1. Danger: a path that one replica accepts and another refuses makes the replicas differ.
     #[test]
     fn path_validation_matches_java() {
         for valid in ["/", "/a", "/a/b", "/a.b/..c/d..", "/...", "/a b", "/\u{a0}", "/\u{fff}", "/日本"] {

@@ -1,9 +1,9 @@
 //! Applies a transaction using the results of `prepare`, on the server that prepared it.
 //!
-//! The plan of a create, delete, setData or multi is its entries in the [overlay](crate::overlay): paths and their hashes, where the
-//! znodes were found, where the data lies in the record, and digests. So the record is not decoded, and nothing is hashed again.
-//! The changes themselves are made by the functions of [`apply`](crate::apply). `tests/write_paths/` holds
-//! both ways equal.
+//! The plan of a create, delete, setData or multi is its entries in the [overlay](crate::overlay): paths and
+//! their hashes, where the znodes were found, where the data lies in the record, and digests. So the record
+//! is not decoded, and nothing is hashed again. The functions of [`apply`](crate::apply) make the changes.
+//! `tests/against_naive/write_paths.rs` checks that both paths give the same result.
 
 use crate::{
     Answer, Change, ChangeKind, Changes, MultiAnswer, Tree,
@@ -15,7 +15,7 @@ use crate::{
 };
 use zkfast_wire::{OpCode, TxnHeader, Zxid, txn::TxnDigest};
 
-/// The znodes of so many entries are fetched into the caches together.
+/// The znodes of this many entries are prefetched together.
 const PREFETCHED_TOGETHER: u64 = 32;
 
 impl Tree {
@@ -27,11 +27,10 @@ impl Tree {
             .is_some_and(|entry| entry.zxid == zxid && !matches!(entry.action, PlannedAction::Unplanned))
     }
 
-    /// The same as [`apply`](Self::apply) for a record that this tree has prepared, and for which it [has a plan](Self::has_plan).
-    /// The outcome is written to where the caller wants it, because it is large: `answer` is replaced, if one is wanted, and `changes` added to.
+    /// Like [`apply`](Self::apply), for a record for which this tree [has a plan](Self::has_plan). The large
+    /// results are written in place: `answer` is replaced, if given, and `changes` is appended to.
     ///
-    /// # Panics
-    /// If there is no plan; possibly, if the record is not the one that was prepared with its zxid.
+    /// Panics without a plan, and may panic if the record is not the one that was prepared with its zxid.
     #[inline(always)]
     pub fn apply_plan(
         &mut self,
@@ -53,11 +52,11 @@ impl Tree {
                 context,
                 changes,
                 #[inline(always)]
-                |own| *answer = own,
+                |result| *answer = result,
             ),
-            (_, None) => self.apply_unanswered(context, changes),
+            (_, None) => self.apply_planned(context, changes, discard),
         }
-        // Where digests are off these bytes are something else, and are not looked at.
+        // With digests disabled, these bytes are not a digest, and `finish` ignores them.
         let digest = record.last_chunk().map(|bytes| i64::from_be_bytes(*bytes));
         self.finish(header.zxid, digest.map(|digest| TxnDigest { version: DIGEST_VERSION, digest }));
         header
@@ -74,7 +73,7 @@ impl Tree {
         let count = u32::from_be_bytes(*count) as usize;
         changes.reserve_exact(count);
         let Some(answer) = answer else {
-            return (0..count).for_each(|_| self.apply_unanswered(context, changes));
+            return (0..count).for_each(|_| self.apply_planned(context, changes, discard));
         };
         let mut answers = Vec::with_capacity(count);
         for _ in 0..count {
@@ -90,12 +89,7 @@ impl Tree {
         *answer = Answer::Multi(answers);
     }
 
-    #[inline(always)]
-    fn apply_unanswered(&mut self, context: TxnContext<'_>, changes: &mut Changes) {
-        self.apply_planned(context, changes, discard);
-    }
-
-    /// Applies one operation. Entries are taken apart at once, which spares copying them.
+    /// Applies one operation. Destructuring an entry at once avoids copying it.
     #[inline(always)]
     fn apply_planned(&mut self, context: TxnContext<'_>, changes: &mut Changes, answer: impl FnOnce(Answer)) {
         let Entry { path, hash, action, crc_before, pending, .. } = self.next_entry(context);

@@ -1,22 +1,22 @@
-//! From a request to a transaction (rows T1, T6-T8, T18, T23, T24, T27-T37, A13-A15, S6, S7).
+//! Turns a request into a transaction (rows T1, T6-T8, T18, T23, T24, T27-T37, A13-A15, S6, S7).
 //!
-//! Runs on the core that decides the order: a leader's or a standalone server's pipeline core. The order of the checks
-//! decides which error wins, so each function follows its row (T28-T30) line by line. Every call writes exactly
-//! one record; a refused request becomes an ErrorTxn with the same zxid (T27).
+//! This runs on the pipeline of a leader or a standalone server. The order of the checks decides which error
+//! a client gets, so each function follows the order in its row (T28-T30). Each `prepare` function writes
+//! exactly one record, and panics unless its zxid is above the last prepared one. A refused request becomes
+//! an ErrorTxn with the same zxid (T27).
 
 mod keeper;
 mod parts;
 
 use crate::{
-    Tree,
-    acl::{self},
+    Tree, acl,
     digest::DIGEST_VERSION,
     draft::{self, Draft, Drafter, PARTS_PREFETCHED, PartData, Parts},
     overlay::{Overlay, PendingZnode},
     owned::Owner,
     path,
     quota::Difference,
-    znodes::{Bookmark, Key, NodeRef, Znodes},
+    znodes::{Bookmark, Key, NodeRef},
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use parts::Preparation;
@@ -28,12 +28,12 @@ use zkfast_wire::{
 /// A request that is to become a transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteRequest<'a> {
-    /// The requesting session; the session to close for closeSession, the new id for createSession, 0 for the
-    /// reaper.
+    /// The requesting session. It is the new id for createSession, and 0 when the server deletes a container
+    /// or a TTL node.
     pub session: SessionId,
-    /// The request's xid; 0 for the server's own.
+    /// The request's xid; 0 for the server's own requests.
     pub cxid: i32,
-    /// The transaction's place: one above the last.
+    /// The transaction's zxid, which follows the last prepared one.
     pub zxid: Zxid,
     /// Wall clock, milliseconds since 1970 (T15).
     pub time_ms: i64,
@@ -48,28 +48,18 @@ pub struct WriteRequest<'a> {
 /// The result of preparing a [`WriteRequest`]. The record is in the caller's buffer either way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Prepared {
-    /// OK, or why the record is an ErrorTxn. A failed multi counts as OK here: its parts say what failed (T31, T34).
+    /// OK, or the code in the ErrorTxn. A failed multi is OK here, and has the codes in its parts (T31, T34).
     pub error: ErrorCode,
 }
 
-/// A node as a request finds it: prepared changes win over the applied state.
-enum Seen<'t> {
+/// A node as a request finds it: prepared changes override the applied state.
+enum FoundNode<'t> {
     Applied(NodeRef<'t>, Bookmark),
-    /// With the applied node, where the entry says nothing of the ACL.
+    /// Has the applied node too, unless a prepared transaction sets the ACL.
     Pending(&'t PendingZnode, Option<NodeRef<'t>>),
 }
 
-#[inline(always)]
-fn look<'t>(znodes: &'t Znodes, overlay: &'t Overlay, key: Key<'_>) -> Option<Seen<'t>> {
-    match overlay.get(key) {
-        None => znodes.node_and_bookmark(key, None).map(|(node, bookmark)| Seen::Applied(node, bookmark)),
-        Some(pending) if !pending.exists => None,
-        Some(pending) if pending.acl.is_some() => Some(Seen::Pending(pending, None)),
-        Some(pending) => znodes.node_at(key, pending.bookmark).map(|node| Seen::Pending(pending, Some(node))),
-    }
-}
-
-impl Seen<'_> {
+impl FoundNode<'_> {
     fn children(&self) -> i32 {
         match self {
             Self::Applied(node, _) => node.num_children(),
@@ -81,7 +71,8 @@ impl Seen<'_> {
     fn acl(&self) -> &[Acl<'static>] {
         match self {
             Self::Applied(node, _) | Self::Pending(PendingZnode { acl: None, .. }, Some(node)) => node.acl(),
-            Self::Pending(pending, _) => pending.acl.as_ref().map_or(&acl::OPEN_LIST, acl::entries),
+            Self::Pending(PendingZnode { acl: Some(Some(list)), .. }, _) => &list.entries,
+            Self::Pending(..) => &acl::OPEN_LIST,
         }
     }
 
@@ -94,8 +85,8 @@ impl Seen<'_> {
     }
 }
 
-/// The next version, if `expected` (-1: any) allows it. A version that has wrapped skips -1, with which a conditional write
-/// would be unconditional (ZOOKEEPER-4743).
+/// The next version, if `expected` is the current one or -1. A version that has wrapped skips -1, which would
+/// make a conditional write unconditional (ZOOKEEPER-4743).
 fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode> {
     if expected == -1 || expected == current {
         Ok(if current == -2 { 0 } else { current.wrapping_add(1) })
@@ -104,16 +95,12 @@ fn next_version(current: i32, expected: i32) -> Result<i32, ErrorCode> {
     }
 }
 
-/// `Err(error)` unless `good`.
-fn require(good: bool, error: ErrorCode) -> Result<(), ErrorCode> {
-    if good { Ok(()) } else { Err(error) }
+fn require(condition: bool, error: ErrorCode) -> Result<(), ErrorCode> {
+    if condition { Ok(()) } else { Err(error) }
 }
 
 impl Tree {
-    /// Turns a request into the record of a transaction, appended to `out`.
-    ///
-    /// # Panics
-    /// If zxids do not rise, or `write.op` is not the operation of `write.request`.
+    /// Turns a request into the record of a transaction, and appends that to `out`.
     pub fn prepare(&mut self, write: &WriteRequest<'_>, out: &mut BytesMut) -> Prepared {
         self.drafter.set_wanted(true);
         self.write_record(&header(write, write.op), write.identities, out, |tree, preparation, out| {
@@ -121,11 +108,9 @@ impl Tree {
         })
     }
 
-    /// The same for a reconfig (Q64), of which the caller has `decided` the new configuration's text, or the code of a refusal. As
-    /// with Apache's server, a dead session is found before that refusal, and a missing permission after it.
-    ///
-    /// # Panics
-    /// If zxids do not rise.
+    /// Prepares a reconfig (Q64). `decided` is the caller's result: the new membership's text, or an error
+    /// code. As in Apache, an expired session takes precedence over that error, and a missing permission does
+    /// not.
     #[cold]
     pub fn prepare_reconfig(
         &mut self,
@@ -137,9 +122,9 @@ impl Tree {
             tree.require_session(write.session)?;
             let text = decided?;
             let key = tree.znodes.key(path::CONFIG);
-            let node = look(&tree.znodes, &tree.overlay, key).ok_or(ErrorCode::NO_NODE)?;
+            let node = tree.find(key).ok_or(ErrorCode::NO_NODE)?;
             tree.require_permission(node.acl(), Perms::WRITE, write.identities)?;
-            // It does not count for the digest.
+            // `/zookeeper/config` is not part of the digest.
             let mut pending = PendingZnode { data_bytes: text.len(), ..node.pending() };
             (pending.stat.version, pending.stat.mzxid, pending.stat.mtime_ms) =
                 (-1, write.zxid, write.time_ms);
@@ -157,16 +142,13 @@ impl Tree {
         self.drafter.draft(op, body, identities)
     }
 
-    /// Whether the draft was made by a reader of this tree, or of one that hashes paths alike.
+    /// Whether the draft was made with this tree's hash seed.
     pub fn accepts(&self, draft: &Draft) -> bool {
         draft.hash_seed == self.config.hash_seed
     }
 
-    /// The same as [`prepare`](Self::prepare) for a write that [`Reader::draft`](crate::Reader::draft) has drafted from this `body`
-    /// and these `identities`. The type in the header is that of the request.
-    ///
-    /// # Panics
-    /// If zxids do not rise, or the tree does not [accept](Self::accepts) the draft.
+    /// Like [`prepare`](Self::prepare), for a write that was drafted from this `body` and these `identities`.
+    /// `header` has the type of the request. Panics unless the tree [accepts](Self::accepts) the draft.
     #[inline]
     pub fn prepare_draft(
         &mut self,
@@ -211,11 +193,11 @@ impl Tree {
         self.last_prepared = header.zxid;
         let start = out.len();
         out.extend_from_slice(&header.to_bytes());
-        match write_body(self, &mut Preparation::new(header, identities, start), out) {
+        match write_body(self, &mut Preparation { header, identities, start, granted: None }, out) {
             Ok(()) => {
                 if self.digests.is_enabled {
                     out.extend_from_slice(
-                        &TxnDigest { version: DIGEST_VERSION, digest: self.digests.prepared().cast_signed() }
+                        &TxnDigest { version: DIGEST_VERSION, digest: self.digests.prepared.cast_signed() }
                             .to_bytes(),
                     );
                 }
@@ -229,11 +211,7 @@ impl Tree {
         }
     }
 
-    /// Writes the ErrorTxn of a request that never became a [`WriteRequest`]: one that could not be decoded
-    /// (C27), or that the pipeline refuses.
-    ///
-    /// # Panics
-    /// If zxids do not rise.
+    /// Writes the ErrorTxn of a request that could not be decoded (C27), or that the pipeline refuses.
     pub fn prepare_error(
         &mut self,
         session: SessionId,
@@ -249,8 +227,8 @@ impl Tree {
         Prepared { error }
     }
 
-    /// Runs `prepare`, which prepares one write of znodes. If that write passes validation and changes a znode, it is undone, and its
-    /// record is replaced by an ErrorTxn with `error`. Returns whether it was.
+    /// Runs `prepare`, which prepares one write of znodes. If that write is valid and changes a znode, undoes
+    /// it, replaces its record by an ErrorTxn with `error`, and returns true.
     #[cold]
     pub fn refuse_if_valid(
         &mut self,
@@ -259,7 +237,7 @@ impl Tree {
         out: &mut BytesMut,
         prepare: impl FnOnce(&mut Self, &mut BytesMut),
     ) -> bool {
-        let (start, digest) = (out.len(), self.digests.prepared());
+        let (start, digest) = (out.len(), self.digests.prepared);
         prepare(self, out);
         let is_valid = self.overlay.ends_with(header.zxid);
         if is_valid {
@@ -273,19 +251,31 @@ impl Tree {
     /// Undoes the newest prepared transaction, before which the digest was `digest`.
     fn roll_back(&mut self, zxid: Zxid, digest: u64) {
         self.overlay.roll_back(zxid);
-        self.digests.roll_back(digest);
+        self.digests.prepared = digest;
         self.quotas.roll_back(zxid);
         self.ephemeral_changes.roll_back(zxid);
     }
 
-    /// Forgets what is prepared and not applied: the leader's epoch ended.
+    /// Discards the transactions that are prepared but not applied, because the leader's epoch has ended.
     pub fn discard_pending(&mut self) {
-        self.overlay.clear();
+        self.overlay = Overlay::default();
         self.drafter.set_wanted(false);
         self.digests.forget_prepared();
         self.quotas.clear_prepared();
         self.ephemeral_changes.forget_through(self.last_prepared);
         self.last_prepared = self.last_applied;
+    }
+
+    /// Looks up a node in the state after the prepared transactions.
+    #[inline(always)]
+    fn find(&self, key: Key<'_>) -> Option<FoundNode<'_>> {
+        let Self { znodes, overlay, .. } = self;
+        match overlay.get(key) {
+            None => znodes.node_and_bookmark(key, None).map(|(node, mark)| FoundNode::Applied(node, mark)),
+            Some(pending) if !pending.exists => None,
+            Some(pending) if pending.acl.is_some() => Some(FoundNode::Pending(pending, None)),
+            Some(pending) => Some(FoundNode::Pending(pending, Some(znodes.node_at(key, pending.bookmark)?))),
+        }
     }
 
     /// Writes the body for a request that has no draft.
@@ -331,7 +321,8 @@ impl Tree {
         }
     }
 
-    /// T23: the reaper's request is checked again, without session and ACL.
+    /// T23: validates the server's own request to delete a container or TTL node. It needs no session or
+    /// permission.
     fn prepare_delete_container(
         &mut self,
         write: &WriteRequest<'_>,
@@ -341,13 +332,12 @@ impl Tree {
         let path = std::str::from_utf8(path).map_err(|_| ErrorCode::BAD_ARGUMENTS)?;
         let parent_path = path::parent(path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
         require(!path::is_protected(path), ErrorCode::BAD_ARGUMENTS)?;
-        let Self { znodes, overlay, .. } = &*self;
-        let key = znodes.key(path);
-        let node = look(znodes, overlay, key).ok_or(ErrorCode::NO_NODE)?;
+        let key = self.znodes.key(path);
+        let node = self.find(key).ok_or(ErrorCode::NO_NODE)?;
         require(node.children() == 0, ErrorCode::NOT_EMPTY)?;
         require(!matches!(node.pending().owner, Owner::Session(_)), ErrorCode::BAD_VERSION)?;
-        let parent_key = znodes.key(parent_path);
-        let parent = look(znodes, overlay, parent_key).ok_or(ErrorCode::NO_NODE)?;
+        let parent_key = self.znodes.key(parent_path);
+        let parent = self.find(parent_key).ok_or(ErrorCode::NO_NODE)?;
         let (parent, node) = (parent.pending(), node.pending());
         self.put_delete(write.zxid, (parent_key, parent), (key, node));
         jute::put_text(out, path);
@@ -362,7 +352,7 @@ impl Tree {
         self.overlay.put(key, zxid, node);
     }
 
-    /// Changes a node and its parent as its deletion does, and the digest and the quota with them.
+    /// Prepares a deletion in the node, its parent, the digest and the quota.
     fn count_delete(
         &mut self,
         zxid: Zxid,
@@ -386,7 +376,7 @@ impl Tree {
         node.crc = crc;
     }
 
-    /// T30.
+    /// Follows the checks of row T30.
     fn prepare_set_acl(
         &mut self,
         write: &WriteRequest<'_>,
@@ -396,9 +386,8 @@ impl Tree {
         self.require_session(write.session)?;
         require(path::is_valid(&set.path), ErrorCode::BAD_ARGUMENTS)?;
         let fixed = self.drafter.fix_up(set.acl.as_deref(), write.identities)?;
-        let Self { znodes, overlay, .. } = &*self;
-        let key = znodes.key(&set.path);
-        let node = look(znodes, overlay, key).ok_or(ErrorCode::NO_NODE)?;
+        let key = self.znodes.key(&set.path);
+        let node = self.find(key).ok_or(ErrorCode::NO_NODE)?;
         self.require_permission(node.acl(), Perms::ADMIN, write.identities)?;
         let mut pending = node.pending();
         let before = pending.stat;
@@ -413,14 +402,14 @@ impl Tree {
         Ok(())
     }
 
-    /// S7: the leader decides which ephemerals go, those of prepared transactions included.
+    /// S7: the leader lists the ephemerals to delete, including those of prepared transactions.
     fn prepare_close_session(&mut self, write: &WriteRequest<'_>, out: &mut BytesMut) {
         let mut paths: Vec<String> = self.still_owned(write.session).map(str::to_owned).collect();
         paths.extend(self.overlay.ephemerals_of(write.session).into_iter().map(str::to_owned));
         paths.sort_unstable();
         paths.dedup();
-        // J6: what does not fit into a readable record is left out; whoever applies it removes what the session still
-        // owns behind the listed ones (P18).
+        // J6: paths that would make the record too long are left out. Each server deletes the session's other
+        // ephemerals after the listed ones (P18).
         let mut bytes = 0;
         let listed = paths.iter().take_while(|path| {
             bytes += path.len() + 4;
@@ -432,10 +421,10 @@ impl Tree {
             jute::put_text(out, path);
         }
         for path in &paths {
-            let Self { znodes, overlay, .. } = &*self;
-            let (key, parent_key) = (znodes.key(path), znodes.key(path::parent(path).unwrap_or(path::ROOT)));
-            let node = look(znodes, overlay, key).map(|node| node.pending());
-            let parent = look(znodes, overlay, parent_key).map(|parent| parent.pending());
+            let (key, parent_key) =
+                (self.znodes.key(path), self.znodes.key(path::parent(path).unwrap_or(path::ROOT)));
+            let node = self.find(key).map(|node| node.pending());
+            let parent = self.find(parent_key).map(|parent| parent.pending());
             if let (Some(node), Some(parent)) = (node, parent) {
                 self.put_delete(write.zxid, (parent_key, parent), (key, node));
             }

@@ -1,13 +1,13 @@
 //! Quotas: the usage and the limits of subtrees (rows T39-T43; Java's `Quotas`, `StatsTrack`, `PathTrie`).
 //!
-//! A quota is two ordinary nodes that clients create: `/zookeeper/quota<path>/zookeeper_limits` holds the limits and
-//! switches the quota on, `.../zookeeper_stats` is where the server writes the current usage. The apply step rewrites
-//! the text of the second with each change below `<path>`: neither its version nor its times move, no watch fires and
-//! the digest does not see it. Of nested quotas the innermost counts.
+//! A quota is two ordinary nodes that clients create. `/zookeeper/quota<path>/zookeeper_limits` holds the
+//! limits, and enables the quota. In `.../zookeeper_stats` the server writes the usage, at each applied
+//! change below `<path>`. That write changes no version, time or digest, and fires no watch. Among nested
+//! quotas, only the innermost counts.
 //!
-//! Limits are checked when a request is prepared, and only with `enforceQuota`: a hard one refuses with -125, a soft one
-//! is reported. Apache checks against the applied state, so that pipelined requests and the parts of a multi overshoot a
-//! hard limit; here prepared changes count too.
+//! With `enforceQuota`, limits are checked when a request is prepared: a hard limit refuses it with -125, and
+//! a soft limit is logged. Apache checks only the applied state, so pipelined requests and the parts of a
+//! multi can exceed a hard limit. Here, prepared changes count too.
 
 use crate::{
     Reader, Tree, path,
@@ -17,12 +17,12 @@ use hashbrown::{HashMap, HashSet};
 use std::collections::{BTreeMap, VecDeque};
 use zkfast_wire::{ErrorCode, Zxid};
 
-/// The node that makes a quota: its data says how much is allowed.
+/// The name of the node that holds a quota's limits.
 pub const LIMITS: &str = "zookeeper_limits";
-/// The node in which the server counts.
+/// The name of the node that holds a quota's usage.
 pub(crate) const STATS: &str = "zookeeper_stats";
 
-/// Nodes and bytes of data; -1 for no limit.
+/// The parsed data of a limits or stats node (Java's `StatsTrack`). -1 means no limit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Track {
     /// `count`: nodes, the quota's own node included.
@@ -33,7 +33,7 @@ pub struct Track {
     pub count_hard: i64,
     /// `byteHardLimit`.
     pub bytes_hard: i64,
-    /// Anything else that a client wrote, kept: name and number.
+    /// Any other `name=number` pairs that a client wrote. They are preserved.
     others: BTreeMap<String, i64>,
 }
 
@@ -68,7 +68,8 @@ impl Track {
         track
     }
 
-    /// The text (T40): count and bytes first, then, behind an `=` that keeps parsers of 3.4 at bay, the others by name.
+    /// Formats the node's data (T40): `count` and `bytes`, then the others by name. An `=` between the two
+    /// groups keeps the parser of ZooKeeper 3.4 from reading the second.
     pub fn text(&self) -> String {
         let mut others: Vec<(&str, i64)> =
             self.others.iter().map(|(name, number)| (name.as_str(), *number)).collect();
@@ -89,16 +90,16 @@ impl Track {
     }
 }
 
-/// A limit that a request would exceed: for a line of the log.
+/// A limit that a request would exceed, for the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exceeded {
     /// The quota's path.
     pub path: String,
     /// `count` or `bytes`.
     pub what: &'static str,
-    /// How much there would be.
+    /// The usage after the request.
     pub wanted: i64,
-    /// How much is allowed.
+    /// The limit.
     pub limit: i64,
     /// Whether the request was refused.
     pub is_hard: bool,
@@ -107,20 +108,20 @@ pub struct Exceeded {
 /// The totals of all quotas in one namespace, the first component of a path (`QuotaMetricsUtils`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NamespaceQuota {
-    /// Nodes and bytes that are allowed; of each quota the hard limit, if it has one. A quota without any adds -1, as with
-    /// Apache. `None` without a limits node.
+    /// The nodes and bytes that are allowed: the sum of each quota's hard limit, or else its soft limit. A
+    /// quota with neither adds -1, as in Apache. `None` without a limits node.
     pub limit: Option<(i64, i64)>,
-    /// Nodes and bytes that there are. `None` without a stats node.
+    /// The nodes and bytes in use. `None` without a stats node.
     pub usage: Option<(i64, i64)>,
 }
 
-/// The first name of a path.
+/// The first component of a path.
 pub(crate) fn namespace(path: &str) -> &str {
     path.split('/').nth(1).unwrap_or_default()
 }
 
 impl Reader {
-    /// All quotas, added up by namespace: a walk over the nodes that make them.
+    /// All quotas, added up by namespace. Walks the subtree `/zookeeper/quota`.
     pub fn quotas(&self) -> BTreeMap<String, NamespaceQuota> {
         let mut quotas: BTreeMap<String, NamespaceQuota> = BTreeMap::new();
         for node in subtree(self.node(path::QUOTA)) {
@@ -154,27 +155,29 @@ pub(crate) struct Difference {
     pub(crate) bytes: i64,
 }
 
-/// Which subtrees have a quota, and what is on its way into them.
+/// The subtrees that have a quota, and the prepared changes of their usage.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
     /// Paths with a limits node.
     paths: HashSet<Box<str>>,
-    /// How many of them have each length. Only such ancestors of a path are hashed, or a deep path would cost the square of its depth.
+    /// The number of such paths of each length. Only ancestors of these lengths are hashed, because hashing
+    /// all would be quadratic in a path's depth.
     lengths: HashMap<usize, usize>,
-    /// Prepared and not applied, where limits are enforced.
+    /// The sum of the prepared changes for each quota. Used only with `enforceQuota`.
     in_flight: HashMap<Box<str>, Difference>,
+    /// The same changes one by one, oldest first.
     order: VecDeque<(Zxid, Box<str>, Difference)>,
     exceeded: Option<Exceeded>,
-    /// Refusals since they were taken, by namespace.
+    /// The refusals by namespace, since [`Tree::take_quota_refusals`].
     refused: BTreeMap<String, u64>,
-    /// See [`Tree::take_recount`].
+    /// Whether the creation of a stats node was prepared since [`Tree::take_recount`].
     pub(crate) has_recount: bool,
 }
 
 impl Quotas {
     /// The innermost quota that covers `path`.
     #[inline]
-    fn of<'p>(&self, path: &'p str) -> Option<&'p str> {
+    fn covering<'p>(&self, path: &'p str) -> Option<&'p str> {
         if self.paths.is_empty() { None } else { self.search(path) }
     }
 
@@ -199,45 +202,44 @@ impl Quotas {
     }
 
     fn prepare(&mut self, zxid: Zxid, path: &str, difference: Difference) {
-        let now = self.in_flight.entry(path.into()).or_default();
-        now.count += difference.count;
-        now.bytes += difference.bytes;
+        let sum = self.in_flight.entry(path.into()).or_default();
+        sum.count += difference.count;
+        sum.bytes += difference.bytes;
         self.order.push_back((zxid, path.into(), difference));
     }
 
-    fn take_back(&mut self, path: &str, difference: Difference) {
+    fn subtract_in_flight(&mut self, path: &str, difference: Difference) {
         // A missing entry is a sum of 0, which prepared changes may also add up to.
-        let now = self.in_flight.entry(path.into()).or_default();
-        now.count -= difference.count;
-        now.bytes -= difference.bytes;
-        if *now == Difference::default() {
+        let sum = self.in_flight.entry(path.into()).or_default();
+        sum.count -= difference.count;
+        sum.bytes -= difference.bytes;
+        if *sum == Difference::default() {
             self.in_flight.remove(path);
         }
     }
 
-    /// The usage that transaction `zxid` prepared is in the stats node now.
+    /// Removes the prepared changes up to transaction `zxid`, which the stats nodes now include.
     #[inline]
     pub(crate) fn applied(&mut self, zxid: Zxid) {
         while let Some((_, path, difference)) = self.order.pop_front_if(|(prepared, ..)| *prepared <= zxid) {
-            self.take_back(&path, difference);
+            self.subtract_in_flight(&path, difference);
         }
     }
 
-    /// The multi `zxid` failed.
+    /// Removes the prepared changes of the failed multi `zxid`.
     pub(crate) fn roll_back(&mut self, zxid: Zxid) {
         while let Some((_, path, difference)) = self.order.pop_back_if(|(prepared, ..)| *prepared == zxid) {
-            self.take_back(&path, difference);
+            self.subtract_in_flight(&path, difference);
         }
     }
 
-    /// Nothing is prepared any more.
     pub(crate) fn clear_prepared(&mut self) {
         self.in_flight.clear();
         self.order.clear();
     }
 }
 
-/// `<path>` and the last element of `/zookeeper/quota<path>/<name>`.
+/// Splits `/zookeeper/quota<path>/<name>` into `<path>` and `<name>`.
 fn quota_node(node: &str) -> Option<(&str, &str)> {
     let (path, name) = node.strip_prefix(path::QUOTA)?.rsplit_once('/')?;
     (!path.is_empty()).then_some((path, name))
@@ -277,7 +279,7 @@ fn stats_path(path: &str) -> String {
 }
 
 impl Tree {
-    /// A node is there that was not there before.
+    /// Updates the quotas for a created node.
     pub(crate) fn quota_created(&mut self, zxid: Zxid, path: &str, bytes: usize) {
         if path.starts_with(path::QUOTA) {
             match quota_node(path) {
@@ -289,7 +291,7 @@ impl Tree {
         self.quota_changed(zxid, path, Difference { count: 1, bytes: bytes as i64 });
     }
 
-    /// A node is gone.
+    /// Updates the quotas for a deleted node.
     pub(crate) fn quota_deleted(&mut self, zxid: Zxid, path: &str, bytes: usize) {
         if path.starts_with(path::QUOTA)
             && let Some((quota, LIMITS)) = quota_node(path)
@@ -302,7 +304,7 @@ impl Tree {
     /// T41: counts a change into the stats node of the quota that covers `path`.
     #[inline]
     pub(crate) fn quota_changed(&mut self, zxid: Zxid, path: &str, difference: Difference) {
-        if let Some(quota) = self.quotas.of(path) {
+        if let Some(quota) = self.quotas.covering(path) {
             self.count_change(zxid, quota, difference);
         }
     }
@@ -326,7 +328,7 @@ impl Tree {
         }
     }
 
-    /// T39: counts a subtree anew, a walk over all its nodes.
+    /// T39: recomputes a quota's usage by a walk over its subtree.
     fn recount_quota(&mut self, zxid: Zxid, quota: &str) {
         let (mut count, mut bytes) = (0, 0);
         for node in subtree(self.node(quota)) {
@@ -340,7 +342,7 @@ impl Tree {
     pub(crate) fn load_quotas(&mut self) {
         let mut quotas = Vec::new();
         for node in subtree(self.node(path::QUOTA)) {
-            // As in Java, a limits node with children is none.
+            // As in Java, a limits node with children is ignored.
             if node.name() == LIMITS
                 && node.num_children() == 0
                 && let Some((quota, _)) = quota_node(node.path())
@@ -354,13 +356,10 @@ impl Tree {
         }
     }
 
-    /// T42: whether the quota that covers `path` has room for a change.
-    ///
-    /// # Errors
-    /// -125 if a hard limit would be exceeded.
+    /// T42: fails with -125 if the change would exceed a hard limit of the quota that covers `path`.
     #[inline]
     pub(crate) fn check_quota(&mut self, path: &str, difference: Difference) -> Result<(), ErrorCode> {
-        let quota = if self.config.enforces_quotas { self.quotas.of(path) } else { None };
+        let quota = if self.config.enforces_quotas { self.quotas.covering(path) } else { None };
         quota.map_or(Ok(()), |quota| self.check_limits(quota, difference))
     }
 
@@ -370,13 +369,13 @@ impl Tree {
         let stats = self.node(&stats_path(quota)).map(track_of);
         if let (Some(limits), Some(stats)) = (limits, stats) {
             let in_flight = self.quotas.in_flight.get(quota).copied().unwrap_or_default();
-            for (what, soft, hard, now, pending, more) in [
+            for (what, soft, hard, used, pending, more) in [
                 ("count", limits.count, limits.count_hard, stats.count, in_flight.count, difference.count),
                 ("bytes", limits.bytes, limits.bytes_hard, stats.bytes, in_flight.bytes, difference.bytes),
             ] {
                 let is_hard = hard > -1;
                 let limit = if is_hard { hard } else { soft };
-                let wanted = now.wrapping_add(pending + more);
+                let wanted = used.wrapping_add(pending + more);
                 if more == 0 || limit <= -1 || wanted <= limit {
                     continue;
                 }
@@ -391,11 +390,11 @@ impl Tree {
         Ok(())
     }
 
-    /// Notes what a prepared change will add, so that requests behind it are checked against it.
+    /// Records a prepared change, so that later requests are checked with it.
     #[inline]
     pub(crate) fn prepare_quota(&mut self, zxid: Zxid, path: &str, difference: Difference) {
         if self.config.enforces_quotas
-            && let Some(quota) = self.quotas.of(path)
+            && let Some(quota) = self.quotas.covering(path)
         {
             self.quotas.prepare(zxid, quota, difference);
         }
@@ -407,12 +406,12 @@ impl Tree {
         std::mem::take(&mut self.quotas.has_recount)
     }
 
-    /// The last limit that was exceeded since this was asked, for a line of the log.
+    /// The last limit that was exceeded since the previous call, for the log.
     pub fn take_quota_exceeded(&mut self) -> Option<Exceeded> {
         self.quotas.exceeded.take()
     }
 
-    /// Requests refused because of a hard limit since this was asked, by namespace.
+    /// The requests that a hard limit has refused since the previous call, by namespace.
     pub fn take_quota_refusals(&mut self) -> BTreeMap<String, u64> {
         std::mem::take(&mut self.quotas.refused)
     }
@@ -422,7 +421,7 @@ impl Tree {
 mod tests {
     use super::*;
 
-    /// T40: zkCli and older servers parse this text; a byte more or less and they read other limits.
+    /// T40. Danger: zkCli and older servers parse this text, and misread the limits if one byte differs.
     #[test]
     fn limits_and_counts_are_written_as_java_writes_them() {
         for (text, count, bytes, count_hard, bytes_hard) in [

@@ -1,28 +1,29 @@
 //! Reading the tree at a view, on a client core (ARCHITECTURE.md, "The path of a read").
 //!
-//! A reader belongs to one core. It moves its view forward while it walks a batch, reads between, and once a turn
-//! publishes where it is, so that the writer can free versions that no reader needs.
+//! A reader belongs to one core, which advances its view while it handles a batch. Once a turn the core
+//! publishes that view, so that the writer can free the versions that no reader needs.
 
 use crate::{
     draft::{Draft, Drafter},
     path,
-    watch::{InterestBooks, Reach, recursive_hash},
+    watch::{Interest, InterestBooks, Reach, recursive_hash},
     znodes::{NodeRef, ZnodeReader},
 };
 use bytes::Bytes;
 use std::sync::Arc;
 use zkfast_wire::{Id, OpCode, Zxid};
 
-/// One core's read handle on the tree. `Send`, not shared: one for each client core.
+/// One core's read handle on the tree. It is `Send`, but not `Sync`.
 pub struct Reader {
     reading: ZnodeReader,
+    /// Counts this core's watches for the interest masks.
     books: InterestBooks,
     drafter: Arc<Drafter>,
 }
 
 impl Reader {
-    pub(crate) fn new(reading: ZnodeReader, books: InterestBooks, drafter: Arc<Drafter>) -> Self {
-        Self { reading, books, drafter }
+    pub(crate) fn new(reading: ZnodeReader, interest: &Arc<Interest>, drafter: &Arc<Drafter>) -> Self {
+        Self { reading, books: InterestBooks::new(interest.clone()), drafter: drafter.clone() }
     }
 
     /// The zxid at which this core reads.
@@ -30,16 +31,13 @@ impl Reader {
         self.reading.view()
     }
 
-    /// Reads from here on see every transaction up to `view` and none after. A cheap local step.
-    ///
-    /// # Panics
-    /// If the view would go back, or is not applied yet.
+    /// Makes later reads see exactly the transactions up to `view`. This is cheap, and invisible to the
+    /// writer. Panics if the view would decrease, or is not applied yet.
     pub fn set_view(&mut self, view: Zxid) {
         self.reading.set_view(view);
     }
 
-    /// Tells the writer that this core will not read below its view and holds nothing from before: once a turn, and
-    /// always before the core sleeps.
+    /// Lets the writer free what only older views need. Call it once a turn, and before the core sleeps.
     pub fn publish(&mut self) {
         self.reading.publish();
     }
@@ -65,15 +63,15 @@ impl Reader {
         self.reading.is_cancelled()
     }
 
-    /// The node at this view. Any text may be asked for; what is not a valid path has no node (T1), but for the empty
-    /// one, which is the root's key in Java's map and finds it.
+    /// The node at this view. An invalid path has no node (T1), except that the empty path finds the root, as
+    /// in Java's map.
     #[inline]
     pub fn node(&self, path: &str) -> Option<NodeRef<'_>> {
         let path = if path.is_empty() { path::ROOT } else { path };
         self.reading.node(self.reading.key(path))
     }
 
-    /// The node whose path has these very bytes, which need not be text.
+    /// The node whose path is exactly these bytes, which need not be UTF-8.
     #[inline]
     pub fn node_named(&self, path: &[u8]) -> Option<NodeRef<'_>> {
         self.reading.node_named(path)
@@ -86,33 +84,29 @@ impl Reader {
         self.reading.data_bytes_max(if path.is_empty() { path::ROOT.as_bytes() } else { path })
     }
 
-    /// Fetches into the caches what reading these paths will touch. Any bytes may be given. Has no other effect.
+    /// Prefetches the memory that reads of these paths will access. The paths need not be valid.
     pub fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
         self.reading.prefetch(paths);
     }
 
     /// Does the part of preparing a write that needs no order. `body` is that of an `op` request by a client with `identities`.
     ///
-    /// `None` if the write is to be given to [`Tree::prepare`](crate::Tree::prepare) instead: it is no create, delete, setData or
-    /// multi, it cannot be decoded, its draft would be much larger than its body, or the tree has not prepared anything in its
-    /// present role.
+    /// Returns `None` if the write needs [`Tree::prepare`](crate::Tree::prepare) instead: it is not a create,
+    /// delete, setData or multi, it cannot be decoded, its draft would be much larger than its body, or the
+    /// tree has not prepared anything in its current role.
     pub fn draft(&self, op: OpCode, body: &Bytes, identities: &[Id<'static>]) -> Option<Draft> {
         self.drafter.draft(op, body, identities)
     }
 
-    /// Keeps the tree readable at `view` through [`held_children`](Self::held_children) while this reader's view moves on. Old
-    /// versions are not freed meanwhile. `None` ends that.
-    ///
-    /// # Panics
-    /// Unless `view` lies between the view that was held so far, or else this reader's view, and this reader's view.
+    /// Keeps `view` readable through [`held_children`](Self::held_children) while this reader's view
+    /// advances, and so retains old versions. `None` releases it. Panics if `view` is above the reader's
+    /// view, or is no longer readable.
     pub fn hold_view(&mut self, view: Option<Zxid>) {
         self.reading.hold(view);
     }
 
-    /// The children of `parent` at the held view. With `after`, the path of one of them, only those that follow it.
-    ///
-    /// # Panics
-    /// If no view is held.
+    /// The children of `parent` at the held view, or only those that follow the child with the path `after`.
+    /// Panics if no view is held.
     pub fn held_children(
         &self,
         parent: &str,
@@ -121,10 +115,8 @@ impl Reader {
         self.reading.held_children(parent, after)
     }
 
-    /// The same at `view`.
-    ///
-    /// # Panics
-    /// Unless `view` lies between the held view and this reader's view.
+    /// Like [`held_children`](Self::held_children), at `view`. Panics unless `view` lies between the held
+    /// view and this reader's view.
     pub fn children_at(
         &self,
         view: Zxid,
@@ -134,13 +126,13 @@ impl Reader {
         self.reading.children_at(view, parent, after)
     }
 
-    /// From now on the pipeline wakes `core` (below 64) when `path`, existing or absent, or its list of children
-    /// changes. To be called before the read that leaves the watch. Counted: clear it as often.
+    /// Makes the pipeline wake `core` (below 64) when `path` or its list of children changes. The node need
+    /// not exist. Call this before the read that sets the watch. The calls are counted, so clear each one.
     pub fn set_interest(&self, path: &str, core: u32) {
         self.books.set(Reach::Path, self.reading.key(path).hash, core);
     }
 
-    /// False if `core` surely has no interest in this change.
+    /// False if `core` certainly has no watch for this change.
     #[inline]
     pub fn may_interest(&self, change: &crate::Change, core: u32) -> bool {
         let interest = &self.books.interest;
@@ -148,17 +140,17 @@ impl Reader {
             != 0
     }
 
-    /// Takes back one [`set_interest`](Self::set_interest).
+    /// Undoes one [`set_interest`](Self::set_interest).
     pub fn clear_interest(&self, path: &str, core: u32) {
         self.books.clear(Reach::Path, self.reading.key(path).hash, core);
     }
 
-    /// The same for `path` and everything below it (W7).
+    /// Like [`set_interest`](Self::set_interest), for `path` and everything below it (W7).
     pub fn set_recursive_interest(&self, path: &str, core: u32) {
         self.books.set(Reach::Recursive, recursive_hash(path), core);
     }
 
-    /// Takes back one [`set_recursive_interest`](Self::set_recursive_interest).
+    /// Undoes one [`set_recursive_interest`](Self::set_recursive_interest).
     pub fn clear_recursive_interest(&self, path: &str, core: u32) {
         self.books.clear(Reach::Recursive, recursive_hash(path), core);
     }

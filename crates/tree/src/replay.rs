@@ -1,8 +1,8 @@
 //! Replays a log in two stages that can run on different threads: decoding, which needs no tree, and
 //! applying.
 //!
-//! The first half validates a record, and computes the hashes and content digests of the znodes that it creates or sets. The
-//! changes are made by the functions of [`apply`](crate::apply), without answers or events.
+//! Decoding validates a record, and computes the path hashes and content CRCs of the znodes that it changes.
+//! Applying uses the functions of [`apply`](crate::apply), without answers or events.
 
 use crate::{
     ApplyError, Changes, Tree, TreeConfig,
@@ -17,7 +17,7 @@ use zkfast_wire::{
     txn::{SetDataTxn, TxnDigest},
 };
 
-/// Records whose znodes are fetched into the caches together.
+/// The number of parts whose znodes are prefetched together.
 const PREFETCHED: usize = 32;
 
 /// Consecutive records of a log, ready for [`Tree::replay`].
@@ -30,7 +30,8 @@ pub struct ReplayBatch {
 
 struct Record {
     header: TxnHeader,
-    /// Those that change znodes. With none, the record is applied from its `bytes`.
+    /// Its range in [`ReplayBatch::parts`]. If that is empty, the record is decoded again and applied as a
+    /// whole.
     parts: Range<usize>,
     bytes: Range<usize>,
     digest: Option<TxnDigest>,
@@ -41,17 +42,17 @@ struct Part {
     kind: OpCode,
     body: Range<usize>,
     hash: u64,
-    /// See [`digest::content_crc`].
+    /// The CRC of the path and the new data.
     content_crc: u32,
 }
 
 impl ReplayBatch {
-    /// The length of the records.
+    /// The total length of the records.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Empties the batch, and keeps the memory of at most `kept_bytes` of records.
+    /// Empties the batch. Frees its memory if it held more than `kept_bytes` of records.
     pub fn clear(&mut self, kept_bytes: usize) {
         if self.bytes.len() > kept_bytes {
             *self = Self::default();
@@ -61,15 +62,13 @@ impl ReplayBatch {
         self.parts.clear();
     }
 
-    /// Adds a record for a tree with this `config`.
-    ///
-    /// # Errors
-    /// If the bytes are no transaction. The earlier records can still be replayed.
+    /// Adds a record for a tree with this `config`. If it cannot be decoded, the earlier ones remain usable.
     pub fn push(&mut self, config: &TreeConfig, record: &[u8]) -> Result<(), DecodeError> {
         Txn::validate_record(record)?;
         let (start, first, mut decoder) = (self.bytes.len(), self.parts.len(), Decoder::new(record));
         let (header, hasher) = (TxnHeader::decode(&mut decoder)?, PathHasher::new(config.hash_seed));
-        // Returns false for other kinds, such as the errors in a failed multi (T34).
+        // Adds a part. Returns false for a kind that needs `Tree::apply`, such as an error in a failed multi
+        // (T34).
         let mut add = |kind, end: usize, decoder: &mut Decoder<'_>| -> Result<bool, DecodeError> {
             let body = start + end - decoder.remaining()..start + end;
             let (path, data) = match Txn::decode_body(kind, decoder, false)? {
@@ -104,10 +103,8 @@ impl ReplayBatch {
 }
 
 impl Tree {
-    /// The same as [`apply`](Self::apply) for each record of a batch that was made with this tree's configuration.
-    ///
-    /// # Errors
-    /// The index of the first record that was not applied, and the reason.
+    /// Applies each record of a batch that was built with this tree's configuration. An error has the index
+    /// of the first record that was not applied.
     pub fn replay(&mut self, batch: &ReplayBatch) -> Result<(), (usize, ApplyError)> {
         let (mut prefetched, mut changes) = (0, Changes::new());
         for (index, record) in batch.records.iter().enumerate() {
@@ -137,7 +134,7 @@ impl Tree {
         let context = TxnContext { record: bytes, buffer: None, session, zxid, time_ms };
         for part in &batch.parts[record.parts.clone()] {
             let body = &mut Decoder::new(&batch.bytes[part.body.clone()]);
-            // A change fails where a fuzzy snapshot is ahead of it (P30).
+            // A change may fail because a fuzzy snapshot already contains later ones (P30). That is harmless.
             match part.kind {
                 OpCode::SetData => {
                     let set = SetDataTxn::decode(body)?;

@@ -8,7 +8,7 @@
 use crate::Tree;
 use zkfast_wire::ErrorCode;
 
-/// Parents whose refusals are kept until they are reported.
+/// The most parents whose refusals are kept until they are reported.
 const PARENTS_MAX: usize = 16;
 
 /// Whether a parent with this stored cversion has a number left. A negative one can come from a snapshot.

@@ -12,7 +12,7 @@ const PASSWORD_SEED: i64 = 0xB341_5C00;
 
 /// The password of a session (S2): the first 16 bytes of `java.util.Random` seeded with the id.
 ///
-/// Not a secret worth the name, but the id must lead to the same bytes on Apache's servers and on ours.
+/// It is easy to guess, but an id must give the same bytes on Apache's servers and on ours.
 pub fn password(session: SessionId) -> [u8; 16] {
     // The generator is specified by java.util.Random's contract: 48 bits, multiplier 0x5DEECE66D, addend 11.
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
@@ -26,7 +26,7 @@ pub fn password(session: SessionId) -> [u8; 16] {
     bytes
 }
 
-/// The first session id that a server gives out after it started (S1); each further session adds 1.
+/// The first session id that a server issues after it starts (S1). Each further session adds 1.
 ///
 /// `monotonic_ms` is the time since an arbitrary start, as Java's `nanoTime` gives it.
 pub fn first_id(server: ServerId, monotonic_ms: i64) -> SessionId {
@@ -36,9 +36,9 @@ pub fn first_id(server: ServerId, monotonic_ms: i64) -> SessionId {
     SessionId(if id == i64::MIN { id + 1 } else { id })
 }
 
-/// The sessions of the database with the timeout each was created with (S3).
+/// The global sessions, each with the timeout with which it was created (S3).
 ///
-/// Kept dense, so that a snapshot copies them with one pass over plain memory.
+/// They are stored in a dense list, so that a snapshot can copy them quickly.
 #[derive(Clone, Debug, Default)]
 pub struct Sessions {
     index: HashMap<SessionId, u32>,
@@ -72,10 +72,6 @@ impl Sessions {
         self.list.iter().copied()
     }
 
-    pub(crate) fn as_slice(&self) -> &[(SessionId, i32)] {
-        &self.list
-    }
-
     /// Adds a session or changes its timeout; a replayed createSession does the latter.
     pub(crate) fn put(&mut self, session: SessionId, timeout_ms: i32) {
         let next = u32::try_from(self.list.len()).expect("fewer than 2^32 sessions");
@@ -88,19 +84,17 @@ impl Sessions {
         }
     }
 
-    /// Removes a session; whether it was there.
-    pub(crate) fn remove(&mut self, session: SessionId) -> bool {
-        let Some(at) = self.index.remove(&session) else { return false };
+    pub(crate) fn remove(&mut self, session: SessionId) {
+        let Some(at) = self.index.remove(&session) else { return };
         self.list.swap_remove(at as usize);
         if let Some((moved, _)) = self.list.get(at as usize) {
             self.index.insert(*moved, at);
         }
         assert!(self.index.len() == self.list.len());
-        true
     }
 }
 
-/// Nobody before or after in a bucket.
+/// Marks either end of a bucket's linked list.
 const NONE: u32 = u32::MAX;
 
 /// When each session would expire if it stayed silent (S4; Java's `ExpiryQueue`).
@@ -113,7 +107,7 @@ pub struct ExpiryQueue {
     index: HashMap<SessionId, u32>,
     entries: Vec<ExpiryEntry>,
     free: Vec<u32>,
-    /// Deadline in milliseconds to the first and last entry of its list.
+    /// For each deadline in milliseconds, the first and last entry of a doubly linked list.
     buckets: BTreeMap<i64, (u32, u32)>,
 }
 
@@ -173,7 +167,7 @@ impl ExpiryQueue {
         self.link(at, deadline_ms);
     }
 
-    /// Forgets a session; whether it was there.
+    /// Removes a session. Returns whether it was in the queue.
     pub fn remove(&mut self, session: SessionId) -> bool {
         let Some(at) = self.index.remove(&session) else { return false };
         self.unlink(at);
@@ -181,8 +175,8 @@ impl ExpiryQueue {
         true
     }
 
-    /// Takes out up to `max` sessions whose deadline is not after `now_ms`, oldest bucket first. Call it again until
-    /// it returns none, with other work in between: after a long pause a hundred thousand may be due at once.
+    /// Removes and returns up to `max` sessions whose deadline is `now_ms` or earlier, oldest bucket first.
+    /// Repeat the call between other work until it returns none: after a long pause, 100,000 may be due.
     pub fn pop_expired(&mut self, now_ms: i64, max: usize) -> Vec<SessionId> {
         let mut expired = Vec::new();
         while expired.len() < max
@@ -252,8 +246,8 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// S2, G5: a client that moves between Apache's servers and ours must find its session. Values printed by OpenJDK's
-    /// java.util.Random.
+    /// S2, G5: a client that moves between Apache's servers and ours must find its session. The values come
+    /// from OpenJDK's java.util.Random.
     #[test]
     fn passwords_are_javas() {
         for (session, expected) in [

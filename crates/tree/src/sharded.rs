@@ -4,7 +4,7 @@ use hashbrown::HashTable;
 
 const SHARDS: usize = 256;
 
-/// As [`HashTable`]: the caller provides the hashes.
+/// Like [`HashTable`], it takes the hashes from the caller.
 #[derive(Debug)]
 pub struct ShardedTable<T>(Box<[HashTable<T>; SHARDS]>);
 
@@ -14,7 +14,8 @@ impl<T> Default for ShardedTable<T> {
     }
 }
 
-/// Equal shards would all grow at nearly the same moment, so the first is twice as large as the last. `HashTable` uses other bits.
+/// Maps bits 32 to 47 of the hash, which `HashTable` does not use, to a shard. Equal shards would all grow at
+/// nearly the same moment, so the mapping is quadratic: the first shard gets twice the last one's share.
 #[inline]
 fn shard_of(hash: u64) -> usize {
     let fraction = hash >> 32 & 0xffff;
@@ -22,13 +23,13 @@ fn shard_of(hash: u64) -> usize {
 }
 
 impl<T> ShardedTable<T> {
-    /// The entry with this hash for which `is_it` returns true.
-    pub fn find(&self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<&T> {
-        self.0[shard_of(hash)].find(hash, is_it)
+    /// The entry with this hash for which `is_match` returns true.
+    pub fn find(&self, hash: u64, is_match: impl FnMut(&T) -> bool) -> Option<&T> {
+        self.0[shard_of(hash)].find(hash, is_match)
     }
 
-    pub(crate) fn find_mut(&mut self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<&mut T> {
-        self.0[shard_of(hash)].find_mut(hash, is_it)
+    pub(crate) fn find_mut(&mut self, hash: u64, is_match: impl FnMut(&T) -> bool) -> Option<&mut T> {
+        self.0[shard_of(hash)].find_mut(hash, is_match)
     }
 
     /// Adds an entry that is not in the table.
@@ -37,8 +38,7 @@ impl<T> ShardedTable<T> {
         self.0[shard_of(hash)].insert_unique(hash, entry, hash_of);
     }
 
-    /// # Panics
-    /// If the entry is not in the table.
+    /// Removes an entry, and shrinks its shard if that is mostly empty. Panics if the entry is missing.
     pub fn remove(&mut self, entry: &T, is_same: impl Fn(&T, &T) -> bool, hash_of: impl Fn(&T) -> u64) {
         let hash = hash_of(entry);
         let shard = &mut self.0[shard_of(hash)];

@@ -1,8 +1,8 @@
-//! A snapshot's body: sessions, ACL map, nodes, end mark (rows P20-P23, P30, P32, S8).
+//! Writes and loads a snapshot's body: sessions, ACL map, nodes and end mark (rows P20-P23, P30, P32, S8).
 //!
-//! Writing runs on a helper thread beside the writer: a [`SnapshotWriter`] is a reader pinned at one zxid, so
-//! the snapshot is exact, not fuzzy, and nothing waits for it. Loading builds a tree from bytes, Apache's
-//! fuzzy snapshots included.
+//! A [`SnapshotWriter`] runs on a helper thread. It is a reader pinned at one zxid, so the snapshot is exact,
+//! and writes continue. Loading also accepts Apache's *fuzzy* snapshots, which contain parts of later
+//! transactions. In this file, a *list* is an ACL.
 
 use crate::{
     NodeBatch, Tree, TreeConfig, TreeLoader,
@@ -25,10 +25,10 @@ use zkfast_wire::{Acl, DecodeError, Decoder, SessionId, StatPersisted, Zxid, jut
 
 /// A chunk ends after the node that makes it this long.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Nodes looked at per chunk while the lists in use are collected.
+/// The nodes that one chunk visits while the ACLs in use are collected.
 const CHUNK_NODES: usize = 16 * 1024;
-/// With so many distinct ACLs or fewer, all of them are taken over at once when the snapshot begins (some 40 us); with
-/// more, the snapshot looks at every node first, on its own thread, to find those in use.
+/// Up to this many ACLs are all referenced at once when the snapshot begins, which takes about 40 µs. With
+/// more, the snapshot's thread walks the nodes to find those in use.
 const LISTS_AT_ONCE: usize = 4096;
 
 /// Writes one snapshot, chunk by chunk. `Send`: to be moved to a helper thread.
@@ -40,9 +40,9 @@ pub struct SnapshotWriter {
     /// The estimated memory of the tree, which is larger than its snapshot.
     tree_bytes: u64,
     digest: u64,
-    /// The sum that the writer keeps, where it keeps one.
+    /// The tree's running digest, if digests are enabled.
     kept_digest: Option<i64>,
-    /// Shared with the tree: see [`Tree::is_damaged`].
+    /// Shared with the tree, and set if the two digests differ.
     is_damaged: Arc<AtomicBool>,
 }
 
@@ -57,8 +57,8 @@ enum Stage {
         lists: Vec<Arc<AclList>>,
         written: usize,
     },
-    /// Two walks over the nodes, now at the path `at`. The first puts the lists in use into `unwritten`, because their number
-    /// precedes them. The second writes them.
+    /// Two walks over the nodes, currently at the path `at`. The first collects the ids of the ACLs in use
+    /// into `unwritten`, because their count precedes them. The second, with `is_counted`, writes them.
     Collecting {
         at: String,
         unwritten: HashSet<i64>,
@@ -89,8 +89,8 @@ impl SnapshotWriter {
         matches!(self.stage, Stage::Done).then_some(self.digest as i64)
     }
 
-    /// Whether the digest counted here is the one that the writer kept: false once the last chunk is written and they
-    /// differ, which says that one of them is wrong.
+    /// False if the snapshot was cancelled, or is complete and its digest differs from the tree's running
+    /// one.
     pub fn digest_agrees(&self) -> bool {
         !self.is_cancelled()
             && self.digest().zip(self.kept_digest).is_none_or(|(counted, kept)| counted == kept)
@@ -106,7 +106,7 @@ impl SnapshotWriter {
         self.reading.is_hurried()
     }
 
-    /// Whether the chunks have ended early, because the writer has cancelled the snapshot: see [`Tree::pins`].
+    /// Whether the snapshot has ended early, because the tree's writer has cancelled its [pin](Tree::pins).
     pub fn is_cancelled(&self) -> bool {
         matches!(self.stage, Stage::Cancelled)
     }
@@ -114,11 +114,11 @@ impl SnapshotWriter {
     /// `digestVersion` of [`digest`](Self::digest) (P25).
     pub const DIGEST_VERSION: i32 = digest::DIGEST_VERSION;
 
-    /// Appends the next part of the snapshot to `out`, some 256 kB and a node; may also append nothing. True while there
-    /// is more to come. False also when the snapshot [is cancelled](Self::is_cancelled).
+    /// Appends the next chunk of about 256 KiB to `out`, or possibly nothing. Returns false after the last
+    /// chunk, and if the snapshot [is cancelled](Self::is_cancelled).
     ///
-    /// Between two calls the snapshot holds nothing but its view: the writer frees whatever that does not need, however long
-    /// the bytes take to wherever they go.
+    /// Between two calls the snapshot retains only the versions at its view, however slowly the chunk is
+    /// written.
     pub fn next_chunk(&mut self, out: &mut Vec<u8>) -> bool {
         if self.reading.is_cancelled() || !self.reading.activate() {
             if !matches!(self.stage, Stage::Done) {
@@ -184,7 +184,7 @@ impl SnapshotWriter {
             put_node(&node, out);
             count += 1;
             sum = sum.wrapping_add(node_digest(&node));
-            // Each chunk looks up the root.
+            // The root must stay readable, because each chunk looks it up.
             if !node.is_root() {
                 self.reading.pass(node);
             }
@@ -259,11 +259,10 @@ fn put_node(node: &NodeRef<'_>, out: &mut Vec<u8>) {
 }
 
 impl Tree {
-    /// A snapshot of the tree as the last applied transaction left it. Costs a copy of the session table; the rest is
-    /// read while it is written.
+    /// Begins a snapshot at the last applied transaction. This copies the sessions; the nodes are read later.
     pub fn snapshot(&mut self) -> SnapshotWriter {
-        let lists = (self.acls.len() <= LISTS_AT_ONCE).then(|| self.acls.all());
-        let sessions = self.sessions.as_slice().to_vec();
+        let lists = (self.acls.lists().len() <= LISTS_AT_ONCE).then(|| self.acls.lists().to_vec());
+        let sessions = self.sessions.iter().collect();
         let stage = Stage::Sessions { sessions, written: 0, lists };
         let kept_digest = self.config.has_digests.then(|| self.digest());
         let mut reading = self.znodes.reading(true, None);
@@ -282,11 +281,11 @@ impl Tree {
         }
     }
 
-    /// Deletes ephemerals whose session is not in the database (S8). To be called once, when snapshot and log are loaded,
-    /// before anybody reads. Returns how many there were. TTL nodes are kept, also without `extendedTypesEnabled`.
+    /// Deletes the ephemerals whose session does not exist (S8), and returns their number. Call it once,
+    /// after loading the snapshot and the log and before any read. TTL nodes are kept, also without
+    /// `extendedTypesEnabled`.
     ///
-    /// # Errors
-    /// If one of them has children, which only other kinds of nodes can have; some may be deleted by then.
+    /// Fails if such a node has children, and so cannot be an ephemeral. Others may be deleted by then.
     pub fn remove_dead_ephemerals(&mut self) -> Result<usize, EphemeralParent> {
         let mut removed = 0;
         for session in self.ephemeral_owners() {
@@ -299,7 +298,7 @@ impl Tree {
                     return Err(EphemeralParent { path, owner: session });
                 }
                 if !encodes_ttl(session) {
-                    removed += usize::from(self.remove_ephemeral(&path));
+                    removed += usize::from(self.delete_node(self.last_applied, &path).is_some());
                 }
             }
         }
@@ -321,9 +320,9 @@ fn encodes_ttl(owner: SessionId) -> bool {
     matches!(Owner::decode(owner.0, true), Owner::Ttl(_))
 }
 
-/// A node that looks like an ephemeral of a session that is gone, and has children. It is a TTL node (T18): without
-/// `extendedTypesEnabled` nobody can tell its owner from a session's id. Apache's servers delete it and keep its children
-/// until the next snapshot, which lacks them.
+/// A node that looks like an ephemeral of an ended session, but has children. It is a TTL node (T18), whose
+/// owner cannot be distinguished from a session id without `extendedTypesEnabled`. Apache deletes such a
+/// node, and loses its children with the next snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{path} belongs to session {owner:?}, which is gone, and has children: a TTL node needs extendedTypesEnabled=true"
@@ -335,10 +334,10 @@ pub struct EphemeralParent {
     pub owner: SessionId,
 }
 
-/// Why bytes are no snapshot.
+/// Why a snapshot cannot be loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotDecodeError {
-    /// They end early, or a field is impossible.
+    /// The bytes end early, or a field is invalid.
     #[error("the snapshot cannot be decoded: {0}")]
     Decode(#[from] DecodeError),
     /// A node came before its parent, or twice.
@@ -346,7 +345,7 @@ pub enum SnapshotDecodeError {
     Misplaced {
         /// The node.
         path: String,
-        /// Where it begins.
+        /// The node's byte offset.
         offset: usize,
     },
 }
@@ -357,11 +356,11 @@ pub(crate) fn misplaced(path: &str, offset: usize) -> SnapshotDecodeError {
 
 /// A node as a snapshot holds it.
 pub(crate) struct SnapshotNode<'a> {
-    /// Where it begins.
+    /// The node's byte offset.
     pub(crate) offset: usize,
     pub(crate) path: Cow<'a, str>,
     pub(crate) data: Option<&'a [u8]>,
-    /// Number of its list in the snapshot.
+    /// The id of its ACL in the snapshot's ACL map.
     pub(crate) list: i64,
     pub(crate) stat: StatPersisted,
 }
@@ -411,13 +410,11 @@ pub(crate) fn skip_to_nodes(bytes: &[u8]) -> Result<Decoder<'_>, DecodeError> {
     Ok(decoder)
 }
 
-/// Builds a tree from a snapshot. Returns it with the number of bytes consumed; what follows them is the seal (P24).
+/// Builds a tree from a snapshot. Also returns the number of bytes consumed, which the checksum follows
+/// (P24). Invalid bytes cause an error, and never a panic.
 ///
-/// The caller then names the snapshot's zxid with [`Tree::set_last_applied`], replays the log, and calls
+/// The caller then sets the snapshot's zxid with [`Tree::set_last_applied`], replays the log, and calls
 /// [`Tree::remove_dead_ephemerals`].
-///
-/// # Errors
-/// If the bytes are no snapshot. Lengths and counts are never trusted, and nothing panics.
 pub fn load(config: TreeConfig, bytes: &[u8]) -> Result<(Tree, usize), SnapshotDecodeError> {
     let (mut loader, mut nodes) = TreeLoader::begin(config, bytes)?;
     let mut batch = NodeBatch::default();

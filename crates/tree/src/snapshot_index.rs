@@ -1,4 +1,5 @@
-//! The znodes of a snapshot, looked up in its bytes. A member whose memory does not hold two trees compares its own with this.
+//! Looks up znodes directly in a snapshot's bytes. A member that has no memory for two trees uses this to
+//! compare its own tree with a leader's snapshot.
 
 use crate::{
     Contradiction, Tree,
@@ -11,7 +12,7 @@ use hashbrown::HashTable;
 use std::{borrow::Cow, hash::BuildHasher};
 use zkfast_wire::{Decoder, StatPersisted, Zxid};
 
-/// In place of an entry's number. It is the root's, which is nobody's child.
+/// Marks the end of a list of entries. 0 is the root's number, and the root is never a child.
 const NONE: u32 = 0;
 
 struct Entry {
@@ -31,12 +32,9 @@ pub struct SnapshotIndex<'a> {
 }
 
 impl<'a> SnapshotIndex<'a> {
-    /// Indexes the body of the snapshot at `zxid`, for comparing it with `own`.
-    ///
-    /// # Errors
-    /// The same as when the snapshot is loaded.
+    /// Indexes the body of the snapshot at `zxid`, for comparing it with `own`. Fails where loading would.
     pub fn new(bytes: &'a [u8], zxid: Zxid, own: &Tree) -> Result<Self, SnapshotDecodeError> {
-        // Counted first: growing would take half as much again.
+        // Count the nodes first, because growing the tables would need 50 % more memory.
         let (mut decoder, mut count) = (skip_to_nodes(bytes)?, 0);
         while SnapshotNode::decode(&mut decoder)?.is_some() {
             count += 1;
@@ -61,7 +59,8 @@ impl<'a> SnapshotIndex<'a> {
         }
     }
 
-    /// `None` unless the root comes first, and every other znode once and after its parent.
+    /// Adds a znode. Returns `None` unless the root comes first, and each other znode once and after its
+    /// parent.
     fn add(&mut self, node: &SnapshotNode<'_>) -> Option<()> {
         let number = u32::try_from(self.entries.len()).ok()?;
         if self.find(&node.path).is_some() || (number == 0) != (node.path == path::ROOT) {
@@ -80,8 +79,8 @@ impl<'a> SnapshotIndex<'a> {
     }
 
     fn find(&self, path: &str) -> Option<u32> {
-        let is_it = |number: &u32| decode(self.bytes, &self.entries[*number as usize]).path == path;
-        self.by_path.find(self.hasher.hash_one(path), is_it).copied()
+        let has_path = |number: &u32| decode(self.bytes, &self.entries[*number as usize]).path == path;
+        self.by_path.find(self.hasher.hash_one(path), has_path).copied()
     }
 
     /// As [`Tree::contradiction_in`] with the loaded snapshot.

@@ -4,9 +4,9 @@
 //! The watches themselves are in the client core that owns the connection. A bit may be set needlessly if two
 //! paths share a bucket, which costs one wake-up. A needed bit is never missing.
 //!
-//! The promise: a core sets its bit *before* it reads the node on which it leaves a watch; the pipeline reads the masks
-//! *after* it pushed the batch. With a sequentially consistent fence on both sides, either the pipeline sees the bit,
-//! or the core finds the batch in its lane before it sleeps.
+//! No event is missed. A core sets its bit *before* it reads the node on which it sets a watch, and the
+//! pipeline reads the masks *after* it has pushed the batch. Both sides have a sequentially consistent fence.
+//! So either the pipeline sees the bit, or the core finds the batch in its lane before it sleeps.
 //!
 //! `tests/loom` compiles this file with its own atomics, and with few buckets because those are slow.
 
@@ -21,12 +21,12 @@ use std::{
     sync::Arc,
 };
 
-/// Buckets for watches on one path, existing or absent. 512 kB; with 65,536 watched paths two thirds of all other
-/// paths' changes wake a core for nothing, if it sleeps at all.
+/// The buckets for watches on one path, whether it exists or not: 512 KiB. With 65,536 watched paths, two
+/// thirds of the changes to other paths wake a sleeping core needlessly.
 const BUCKETS: usize = if cfg!(loom) { 2 } else { 1 << 16 };
 /// Buckets for recursive watches, which are few.
 const RECURSIVE_BUCKETS: usize = if cfg!(loom) { 2 } else { 1 << 12 };
-/// Cores that a mask can name.
+/// The number of bits in a mask.
 pub(crate) const CORES_MAX: u32 = 64;
 
 /// Hashes paths so that the hashes of all ancestors of a path cost time linear in its length, not the square of its depth.
@@ -57,7 +57,7 @@ impl<S: BuildHasher> PrefixHasher<S> {
         ends.map(move |end| (&path[..end], self.resume(&path.as_bytes()[..end], &mut done)))
     }
 
-    /// `done` is how many of the bytes are hashed already, in whole blocks, and their hash.
+    /// Hashes `bytes`. `done` holds the length and the hash of the whole blocks that are already hashed.
     #[inline]
     fn resume(&self, bytes: &[u8], done: &mut (usize, u64)) -> u64 {
         let block = |seed: u64, bytes: &[u8]| {
@@ -87,16 +87,16 @@ pub(crate) fn recursive_hash(path: &str) -> u64 {
 pub(crate) struct Interest {
     paths: Box<[AtomicU64]>,
     recursive: Box<[AtomicU64]>,
-    /// Cores with any recursive watch: zero spares the walk over the ancestors.
+    /// The cores with any recursive watch. If it is 0, no ancestors are hashed.
     any_recursive: AtomicU64,
-    /// Cores with any watch: zero spares looking at all.
+    /// The cores with any watch. If it is 0, no change is hashed.
     any: AtomicU64,
 }
 
 /// The kind of watch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Reach {
-    /// The path itself and, for its children's coming and going, the path as a parent.
+    /// A watch on the node or on its list of children.
     Path,
     /// The path and everything below.
     Recursive,
@@ -137,7 +137,7 @@ impl Interest {
     ) -> u64 {
         fence(Ordering::SeqCst);
         let mut cores = known;
-        if self.any() & !cores == 0 {
+        if self.any.load(Ordering::Relaxed) & !cores == 0 {
             return 0;
         }
         let any_recursive = self.any_recursive();
@@ -163,11 +163,6 @@ impl Interest {
         self.bucket(Reach::Path, hash).1.load(Ordering::Relaxed)
     }
 
-    /// Cores that watch anything.
-    pub(crate) fn any(&self) -> u64 {
-        self.any.load(Ordering::Relaxed)
-    }
-
     /// Cores that watch recursively somewhere.
     pub(crate) fn any_recursive(&self) -> u64 {
         self.any_recursive.load(Ordering::Relaxed)
@@ -181,16 +176,16 @@ impl Interest {
     }
 }
 
-/// One reader's share in the masks: how many of its watches stand behind each bit.
+/// One reader's bookkeeping: counts its watches for each bit of the masks, and clears the bit at 0.
 #[derive(Debug)]
 pub(crate) struct InterestBooks {
     pub(crate) interest: Arc<Interest>,
-    /// By core, of which a reader has one as a rule.
+    /// The counts by core. A reader usually serves only one.
     cores: RefCell<Vec<(u32, Counts)>>,
 }
 
 /// The watches of one core.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Counts {
     /// By bucket; empty until there is a watch.
     paths: Box<[u32]>,
@@ -200,7 +195,7 @@ struct Counts {
 }
 
 impl Counts {
-    fn of(&mut self, reach: Reach) -> &mut Box<[u32]> {
+    fn buckets(&mut self, reach: Reach) -> &mut Box<[u32]> {
         match reach {
             Reach::Path => &mut self.paths,
             Reach::Recursive => &mut self.recursive,
@@ -213,12 +208,12 @@ impl InterestBooks {
         Self { interest, cores: RefCell::default() }
     }
 
-    /// Lets `change` change the counts of a core.
+    /// Calls `change` with the counts of a core.
     fn with_counts(&self, core: u32, change: impl FnOnce(&mut Counts)) {
         assert!(core < CORES_MAX, "a mask has {CORES_MAX} bits");
         let mut cores = self.cores.borrow_mut();
-        let at = cores.iter().position(|(name, _)| *name == core).unwrap_or_else(|| {
-            cores.push((core, Counts { paths: [].into(), recursive: [].into(), all: 0, all_recursive: 0 }));
+        let at = cores.iter().position(|(known, _)| *known == core).unwrap_or_else(|| {
+            cores.push((core, Counts::default()));
             cores.len() - 1
         });
         change(&mut cores[at].1);
@@ -233,7 +228,7 @@ impl InterestBooks {
                 counts.all_recursive += 1;
                 self.interest.any_recursive.fetch_or(1 << core, Ordering::SeqCst);
             }
-            let buckets = counts.of(reach);
+            let buckets = counts.buckets(reach);
             if buckets.is_empty() {
                 *buckets = vec![0; self.interest.buckets(reach).len()].into();
             }
@@ -254,7 +249,7 @@ impl InterestBooks {
                     mask.fetch_and(!(1 << core), Ordering::SeqCst);
                 }
             };
-            count_down(counts.of(reach).get_mut(at), mask);
+            count_down(counts.buckets(reach).get_mut(at), mask);
             if reach == Reach::Recursive {
                 count_down(Some(&mut counts.all_recursive), &self.interest.any_recursive);
             }
@@ -264,13 +259,13 @@ impl InterestBooks {
 }
 
 impl Drop for InterestBooks {
-    /// A core that goes takes its bits along.
+    /// Clears this reader's bits.
     fn drop(&mut self) {
         for (core, counts) in self.cores.get_mut().iter_mut().filter(|(_, counts)| counts.all > 0) {
             let forget = |mask: &AtomicU64| mask.fetch_and(!(1 << *core), Ordering::SeqCst);
             for reach in [Reach::Path, Reach::Recursive] {
                 let masks = self.interest.buckets(reach);
-                for (count, mask) in counts.of(reach).iter().zip(masks) {
+                for (count, mask) in counts.buckets(reach).iter().zip(masks) {
                     if *count > 0 {
                         forget(mask);
                     }

@@ -1,7 +1,8 @@
 //! Validates the name of a certificate's subject as Java's `X500Principal` does. An ACL with an invalid name
 //! is refused (A9).
 
-/// Types that have a name (`AVAKeyword` of Java 17); the others are written as numbers.
+/// The attribute types that have a keyword (`AVAKeyword` of Java 17). Others are written as object
+/// identifiers.
 const KEYWORDS: [&str; 21] = [
     "CN",
     "C",
@@ -26,12 +27,12 @@ const KEYWORDS: [&str; 21] = [
     "SERIALNUMBER",
 ];
 
-/// Whether `text` is a name: pairs such as `CN=kafka` with commas, semicolons or plus signs between them. An empty one is one.
+/// Whether `text` is a distinguished name: empty, or pairs such as `CN=kafka` separated by `,`, `;` or `+`.
 pub(crate) fn is_name(text: &str) -> bool {
     text.is_empty() || parts(text).is_some_and(|parts| parts.into_iter().all(is_pair))
 }
 
-/// The pairs, cut where a separator stands outside quotes and without a backslash. `None` if a quote or a backslash is left open.
+/// Splits at each separator that is neither quoted nor escaped. `None` if a quote or an escape is left open.
 fn parts(text: &str) -> Option<Vec<&str>> {
     let (mut parts, mut start, mut is_quoted, mut is_escaped) = (Vec::new(), 0, false, false);
     for (at, char) in text.char_indices() {
@@ -55,25 +56,25 @@ fn is_pair(pair: &str) -> bool {
     let keyword = keyword.trim().to_ascii_uppercase();
     let value = value.trim();
     let is_value = match value.strip_prefix('#') {
-        Some(digits) => is_element(digits),
+        Some(digits) => is_der_element(digits),
         None if value.starts_with('"') => true,
-        None => !has_bare(value),
+        None => !has_unescaped_special(value),
     };
     is_value
         && (KEYWORDS.contains(&keyword.as_str())
-            || is_number(keyword.strip_prefix("OID.").unwrap_or(&keyword)))
+            || is_object_identifier(keyword.strip_prefix("OID.").unwrap_or(&keyword)))
 }
 
-/// An object identifier such as `2.5.4.3`.
-fn is_number(text: &str) -> bool {
+/// Accepts dotted numbers such as `2.5.4.3`.
+fn is_object_identifier(text: &str) -> bool {
     let mut arcs = text.split('.').map(str::parse::<u128>);
     arcs.next().is_some_and(|first| first.is_ok_and(|first| first <= 2))
         && text.contains('.')
         && arcs.all(|arc| arc.is_ok())
 }
 
-/// Whether a character stands without its backslash.
-fn has_bare(value: &str) -> bool {
+/// Whether the value has a `<`, `>` or `"` without a backslash.
+fn has_unescaped_special(value: &str) -> bool {
     let mut is_escaped = false;
     value.chars().any(|char| {
         let was_escaped = is_escaped;
@@ -82,20 +83,20 @@ fn has_bare(value: &str) -> bool {
     })
 }
 
-/// An element of DER in hexadecimal digits. The length is looked at where it is one byte, as it is in all but the longest.
-fn is_element(digits: &str) -> bool {
+/// Whether these hexadecimal digits are a DER element. Its length is checked only in the one-byte form.
+fn is_der_element(digits: &str) -> bool {
     let byte = |at: usize| digits.get(at..at + 2).and_then(|byte| u8::from_str_radix(byte, 16).ok());
     let length = digits.len() / 2;
     digits.len().is_multiple_of(2)
         && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
-        && byte(2).is_some_and(|content| content >= 0x80 || usize::from(content) + 2 == length)
+        && byte(2).is_some_and(|stated| stated >= 0x80 || usize::from(stated) + 2 == length)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A9. What Java 17 answers to `new X500Principal(name)`.
+    /// A9: the expected results are those of `new X500Principal(name)` in Java 17.
     #[test]
     fn names_are_those_that_java_takes() {
         for name in [

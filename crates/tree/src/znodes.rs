@@ -1,4 +1,4 @@
-//! The version store, which is the crate `zkfast-mvcc`.
+//! The types of the version store (`zkfast-mvcc`) that this crate uses, and a walk over a subtree.
 
 pub(crate) use zkfast_mvcc::{Bookmark, Children, Key, NewNode, NodeRef, PathHasher, ZnodeReader, Znodes};
 

@@ -1,4 +1,5 @@
-//! The size classes: the block sizes to which the heap rounds a record up.
+//! The size classes: the block sizes to which the heap rounds a record up. A *span* is a run of pages that
+//! holds the blocks of one class.
 
 use super::region::PAGE_BYTES;
 
@@ -6,7 +7,7 @@ use super::region::PAGE_BYTES;
 pub(super) const BLOCK_BYTES_MAX: usize = 64 << 10;
 const BLOCK_BYTES_MIN: usize = 32;
 
-/// A span holds at least so many blocks.
+/// A span holds at least this many blocks.
 const SPAN_BLOCKS_MIN: usize = 8;
 pub(super) const SPAN_BLOCKS_MAX: usize = PAGE_BYTES / BLOCK_BYTES_MIN;
 
@@ -51,7 +52,8 @@ const fn next_size(bytes: usize) -> usize {
         ..256 => bytes + 8,
         256..512 => bytes + 16,
         _ => {
-            // About 8 % more, and then a share of the space that would be left at the end of a span.
+            // Grow by about 8 %, and then spread the space that would be left at the span's end over its
+            // blocks.
             let wanted = bytes + bytes / 12;
             let span_bytes = span_pages(wanted) * PAGE_BYTES;
             span_bytes / (span_bytes / wanted) / 16 * 16

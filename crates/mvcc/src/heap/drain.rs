@@ -1,4 +1,5 @@
-//! Chooses the spans that a pass of [compaction](crate::compact) empties. They serve no allocation meanwhile.
+//! Chooses the spans that a pass of [compaction](crate::compact) empties, or *drains*. They serve no
+//! allocation meanwhile. The [parent module](super) defines regions, spans and blocks.
 //!
 //! A span is drained only if its records fit into free memory that the heap already has, so a pass needs no
 //! second copy of the tree. The sparsest regions are drained first, so that they can be returned whole.
@@ -87,8 +88,9 @@ impl Heap {
         chosen.into_iter().map(|first_page| self.drain_span(first_page)).sum()
     }
 
-    /// Drains the regions whose remaining spans fit into other regions. `regions` has the index and the idle
-    /// pages of each. Returns the number of idle pages that this gathers into empty regions.
+    /// Drains the regions whose remaining spans fit into other regions. `regions` has the index of each, and
+    /// its *idle* pages: free, but resident. Returns the number of idle pages that this gathers into empty
+    /// regions.
     fn drain_into_free_pages(&mut self, regions: &[(usize, usize)]) -> usize {
         let idle_pages: usize = regions.iter().map(|(_, idle_pages)| idle_pages).sum();
         let mut left = idle_pages;

@@ -16,7 +16,7 @@ use std::{
 
 const CHUNK_BYTES: usize = 32 << 20;
 
-/// A larger record comes from the global allocator, which rounds it up by at most an eighth.
+/// A larger record comes from the global allocator, which rounds it up by at most 12.5 %.
 pub(super) const EXTENT_BYTES_MAX: usize = CHUNK_BYTES / 4;
 
 /// Free extents. Adjacent ones are joined.
@@ -66,13 +66,14 @@ fn offset(start: NonNull<u8>, bytes: usize) -> NonNull<u8> {
     start.map_addr(|address| address.saturating_add(bytes))
 }
 
-/// Owns its chunks. Sizes are bytes.
+/// Allocates extents, and owns their chunks. Sizes are bytes.
 pub(super) struct Extents {
     chunks: BTreeSet<NonNull<u8>>,
     /// Free extents that still take memory. They are used first.
     resident: FreeExtents,
+    /// Free extents that were returned to the kernel, or never used.
     discarded: FreeExtents,
-    used_bytes: usize,
+    pub(super) used_bytes: usize,
     pub(super) page_bytes: usize,
 }
 
@@ -84,11 +85,7 @@ impl Extents {
         Self { chunks, resident, discarded, used_bytes: 0, page_bytes }
     }
 
-    pub(super) const fn used_bytes(&self) -> usize {
-        self.used_bytes
-    }
-
-    /// The free extents that the kernel has not got back.
+    /// The free extents that still take memory.
     pub(super) const fn idle_bytes(&self) -> usize {
         self.resident.bytes
     }
@@ -132,7 +129,7 @@ impl Extents {
         self.discarded.insert(start, self.usable_bytes());
     }
 
-    /// Returns about `bytes_max` of free memory to the kernel at most. Returns the work done, in bytes.
+    /// Returns up to about `bytes_max` of free memory to the kernel. Returns the work done, in bytes.
     pub(super) fn release(&mut self, bytes_max: usize) -> usize {
         let mut work = 0;
         while work < bytes_max
@@ -142,7 +139,8 @@ impl Extents {
             let start = self.resident.take(length).expect("the longest extent has these bytes");
             // SAFETY: the pages lie in a chunk, and hold no record.
             unsafe { libc::madvise(start.as_ptr().cast(), length, libc::MADV_DONTNEED) };
-            // The system call costs as much as some pages.
+            // A system call costs as much as discarding several pages, so it counts for at least one heap
+            // page.
             work += length.max(PAGE_BYTES);
             let (start, length) = self.discarded.insert(start, length);
             if length == self.usable_bytes() {
@@ -199,9 +197,9 @@ mod tests {
             if random.u8(..50) == 0 {
                 extents.release(random.usize(..4 << 20));
             }
-            assert!(extents.used_bytes() + extents.idle_bytes() < 130 << 20);
+            assert!(extents.used_bytes + extents.idle_bytes() < 130 << 20);
         }
         extents.release(usize::MAX);
-        assert_eq!((extents.used_bytes(), extents.idle_bytes(), extents.chunks.len()), (0, 0, 0));
+        assert_eq!((extents.used_bytes, extents.idle_bytes(), extents.chunks.len()), (0, 0, 0));
     }
 }

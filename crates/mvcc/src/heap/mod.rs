@@ -47,7 +47,7 @@ const READY_BYTES_MAX: usize = 8 << 10;
 pub struct HeapUsage {
     /// The blocks of all records, including old versions that are not freed yet.
     pub used_bytes: u64,
-    /// The memory that holds no record, and that the kernel has not got back.
+    /// The memory that holds no record, and was not returned to the kernel.
     pub free_bytes: u64,
 }
 
@@ -60,6 +60,7 @@ pub enum Release {
     Pages,
 }
 
+/// The free blocks of one size class.
 #[derive(Default)]
 struct Class {
     /// The next blocks to allocate, which are prefetched.
@@ -68,7 +69,8 @@ struct Class {
     cache: Vec<NonNull<u8>>,
     cached_max: usize,
     block_bytes: usize,
-    /// The spans that have free blocks and are not being drained.
+    /// The *open* spans: those that have free blocks and are not being drained. Each is its first page's
+    /// index.
     open: Vec<usize>,
 }
 
@@ -91,10 +93,10 @@ pub(crate) struct Heap {
     pages: Pages,
     /// By page index: whether compaction is emptying the page's span. Empty between two passes.
     draining: Vec<bool>,
-    /// The blocks that have left their spans: allocated, ready and cached ones.
+    /// The bytes of the blocks that were taken from their spans: allocated, ready and cached blocks.
     taken_bytes: usize,
     extents: Extents,
-    /// The records in the global allocator.
+    /// The bytes of the records that are too large for an extent, and come from the global allocator.
     huge_bytes: usize,
 }
 
@@ -119,7 +121,7 @@ impl Heap {
         let cached_bytes: usize = self.classes.iter().map(Class::cached_bytes).sum();
         let block_bytes = self.taken_bytes - cached_bytes;
         HeapUsage {
-            used_bytes: (block_bytes + self.extents.used_bytes() + self.huge_bytes) as u64,
+            used_bytes: (block_bytes + self.extents.used_bytes + self.huge_bytes) as u64,
             free_bytes: (self.pages.resident_bytes() - block_bytes + self.extents.idle_bytes()) as u64,
         }
     }

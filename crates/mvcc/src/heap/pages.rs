@@ -20,8 +20,8 @@ pub(super) struct Pages {
     regions: Vec<Option<Region>>,
     /// The indices at which `regions` has none.
     vacant: Vec<usize>,
-    /// From a region's number to its index. A header in the region would be simpler, but all headers would
-    /// compete for the same sets of the CPU's caches.
+    /// From a region's number, which is its address divided by its size, to its index. A header in the region
+    /// would be simpler, but all headers would compete for the same sets of the CPU's caches.
     indices: HashMap<usize, usize, foldhash::fast::FixedState>,
     /// The regions that may serve allocations, as their largest free span and their index. The fullest
     /// region that fits is used first, so that the others can become empty.

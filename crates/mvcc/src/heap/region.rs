@@ -8,7 +8,7 @@ use std::{
 };
 
 pub(super) const REGION_BYTES: usize = GrowthListener::STRETCH_BYTES;
-/// One for each bit of a mask.
+/// The masks of a [`Region`] have one bit for each page.
 pub(super) const REGION_PAGES: usize = u32::BITS as usize;
 /// The unit in which a region is divided: 64 KiB, a multiple of every kernel's page size.
 pub(super) const PAGE_BYTES: usize = REGION_BYTES / REGION_PAGES;
@@ -22,6 +22,7 @@ pub(super) struct Region {
     is_huge: bool,
 }
 
+/// A mask with the bits of `count` pages, from page `first` on.
 const fn mask(first: usize, count: usize) -> u32 {
     u32::MAX >> (REGION_PAGES - count) << first
 }
@@ -109,7 +110,7 @@ impl Region {
         (self.free & self.resident).count_ones() as usize
     }
 
-    /// The first page of `count` free ones, at a multiple of `count`.
+    /// The first page of a free run of `count` pages that is aligned to `count`.
     fn find(&self, count: usize) -> Option<usize> {
         (0..REGION_PAGES).step_by(count).find(|first| !self.free & mask(*first, count) == 0)
     }

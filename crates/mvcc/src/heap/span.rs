@@ -8,7 +8,7 @@ use std::ptr::NonNull;
 
 const WORD_BITS: usize = u64::BITS as usize;
 
-/// In this order, the fields that a span of large blocks needs are adjacent.
+/// The order of the fields keeps those together that a span of large blocks accesses.
 #[repr(C)]
 pub(super) struct BlockSpan {
     start: NonNull<u8>,

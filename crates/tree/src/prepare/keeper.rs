@@ -10,7 +10,7 @@
 //! Applying a check does nothing, whatever its path. A failed request has exactly one part for each operation.
 
 use super::{
-    Prepared, look,
+    Prepared,
     parts::{Granted, Preparation, put_error_part},
     require,
 };
@@ -28,7 +28,8 @@ use zkfast_wire::{
     request::PathVersion,
 };
 
-/// Znodes and pending changes that one request may examine for its recursive removes: some tens of milliseconds.
+/// The most znodes and prepared changes that the recursive removes of one request may examine. That takes
+/// tens of milliseconds.
 const STEPS_MAX: usize = 1 << 20;
 
 /// Bytes of a delete in a multi's record, besides its path.
@@ -40,14 +41,14 @@ const DELETE_BYTES_MAX: usize = 1 << 20;
 /// The digest, and the fields of the packet or log entry around a record.
 const RECORD_MARGIN_BYTES: usize = 64;
 
-/// A request whose record is being written.
+/// A Keeper request that is being rewritten as the record of a multi.
 struct Rewrite<'a> {
     preparation: Preparation<'a>,
     out: &'a mut BytesMut,
-    /// Parts in the record.
+    /// The number of parts in the record.
     part_count: usize,
     steps_left: usize,
-    /// What recursive removes may still add to the record.
+    /// The bytes that recursive removes may still add to the record.
     delete_bytes_left: usize,
 }
 
@@ -86,17 +87,11 @@ impl Tree {
     /// The most bytes that the recursive removes of one request add to its record: 1 MiB, or `jute.maxbuffer` if that is lower.
     /// A request that needs more fails with NotEmpty, as if it had exceeded its own limit.
     pub fn recursive_remove_bytes_max(&self) -> usize {
-        match self.config.record_bytes_max {
-            0 => DELETE_BYTES_MAX,
-            bytes => DELETE_BYTES_MAX.min(bytes / 2),
-        }
+        DELETE_BYTES_MAX.min(self.config.list_bytes_max())
     }
 
-    /// As [`prepare`](Self::prepare), for the operations of a Keeper write. `header` is that of a multi. Also
-    /// returns the number of steps that recursive removes took, whether they succeeded or not.
-    ///
-    /// # Panics
-    /// If zxids do not rise.
+    /// Like [`prepare`](Self::prepare), for the operations of a Keeper write. `header` is that of a multi.
+    /// Also returns the number of steps that recursive removes took, whether they succeeded or not.
     pub fn prepare_keeper(
         &mut self,
         header: &TxnHeader,
@@ -109,7 +104,7 @@ impl Tree {
         let prepared = self.write_record(header, identities, out, |tree, preparation, out| {
             let is_known = |operation: &KeeperOperation<'_>| draft::op_in_multi(&operation.request).is_some();
             require(operations.iter().all(is_known), ErrorCode::MARSHALLING_ERROR)?;
-            let (count_at, digest_before, mut granted) = (out.len(), tree.digests.prepared(), Granted::new());
+            let (count_at, digest_before, mut granted) = (out.len(), tree.digests.prepared, Granted::new());
             out.put_i32(0);
             let mut rewrite = Rewrite {
                 preparation: Preparation { granted: Some(&mut granted), ..*preparation },
@@ -118,13 +113,13 @@ impl Tree {
                 steps_left: STEPS_MAX,
                 delete_bytes_left: tree.recursive_remove_bytes_max(),
             };
-            for (place, operation) in operations.iter().enumerate() {
+            for (index, operation) in operations.iter().enumerate() {
                 let Err(error) = tree.prepare_operation(&mut rewrite, operation) else { continue };
                 tree.roll_back(header.zxid, digest_before);
                 rewrite.out.truncate(count_at + 4);
-                (0..place).try_for_each(|_| rewrite.put_check(path::ROOT))?;
+                (0..index).try_for_each(|_| rewrite.put_check(path::ROOT))?;
                 put_error_part(error, rewrite.out);
-                (place + 1..operations.len())
+                (index + 1..operations.len())
                     .for_each(|_| put_error_part(ErrorCode::RUNTIME_INCONSISTENCY, rewrite.out));
                 rewrite.part_count = operations.len();
                 break;
@@ -161,8 +156,8 @@ impl Tree {
             }
             (Extension::CheckStat(wanted), PartKind::Check { .. }) => {
                 self.put_drafted(rewrite, part, request)?;
-                // The check also accepts the path of an incarnation, which names no znode.
-                let found = self.pending_node(&path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
+                // The check also accepts an encoded `ZnodeIncarnation` as its path, which names no znode.
+                let found = self.prepared_znode(&path).ok_or(ErrorCode::BAD_ARGUMENTS)?;
                 require(stat_matches(&found, &wanted), ErrorCode::BAD_VERSION).map(|()| true)
             }
             (Extension::CheckNotExists, &PartKind::Check { version }) => {
@@ -174,7 +169,7 @@ impl Tree {
             rewrite.put_check(&path)?;
             self.plan_check(rewrite.preparation.header.zxid);
         }
-        // J6. Apart from recursive removes, only lists of ACLs can have grown so much.
+        // J6: only recursive removes and expanded ACLs can make the record too long.
         let has_removed = rewrite.delete_bytes_left < self.recursive_remove_bytes_max();
         let error = if has_removed { ErrorCode::NOT_EMPTY } else { ErrorCode::INVALID_ACL };
         require(!self.is_too_long(rewrite.out.len() + RECORD_MARGIN_BYTES), error)
@@ -185,7 +180,7 @@ impl Tree {
         self.drafter.part(op, request, rewrite.preparation.identities, None)
     }
 
-    /// Prepares an ordinary part. One that fails has changed nothing.
+    /// Prepares an ordinary part. A part that fails changes nothing.
     fn put_drafted(
         &mut self,
         rewrite: &mut Rewrite<'_>,
@@ -197,15 +192,12 @@ impl Tree {
         })
     }
 
-    /// A plan has an entry for each part. That of a check may be for any node, and the root always exists.
+    /// Adds the plan entry that each part needs. A check's entry may name any node, and the root always
+    /// exists.
     fn plan_check(&mut self, zxid: Zxid) {
-        let pending = self.pending_node(path::ROOT).expect("the root exists");
+        let pending = self.prepared_znode(path::ROOT).expect("the root exists");
         let (path, hash) = (path::ROOT.into(), self.znodes.key(path::ROOT).hash);
         self.overlay.push(Entry::new(zxid, path, hash, PlannedAction::Check, pending));
-    }
-
-    fn pending_node(&self, path: &str) -> Option<PendingZnode> {
-        look(&self.znodes, &self.overlay, self.znodes.key(path)).map(|node| node.pending())
     }
 
     /// The node at `path`, if there is one. Fails if it does not permit `perms`.
@@ -215,7 +207,7 @@ impl Tree {
         path: &str,
         perms: Perms,
     ) -> Result<Option<PendingZnode>, ErrorCode> {
-        let Some(node) = look(&self.znodes, &self.overlay, self.znodes.key(path)) else { return Ok(None) };
+        let Some(node) = self.find(self.znodes.key(path)) else { return Ok(None) };
         self.require_permission_once(&mut rewrite.preparation, &node, perms)?;
         Ok(Some(node.pending()))
     }
@@ -250,8 +242,8 @@ impl Tree {
     fn subtree(&self, rewrite: &mut Rewrite<'_>, top: &str, limit: usize) -> Result<Vec<String>, ErrorCode> {
         let applied = self.node(top).into_iter().flat_map(|node| node.descendants()).map(|node| node.path());
         let mut paths = BTreeSet::new();
-        // The nodes that are known to exist, by the child counts of those found so far. In both sources a parent precedes its
-        // children, so the search is complete once all of them are found.
+        // `known` counts the nodes that must exist, from the child counts of those found so far. In both
+        // sources a parent precedes its children, so the search is complete once that many are found.
         let mut known = 1;
         for path in std::iter::once(top).chain(applied).chain(self.overlay.paths()) {
             if paths.len() == known {
@@ -259,7 +251,7 @@ impl Tree {
             }
             rewrite.take_steps(1)?;
             if path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-                && let Some(node) = look(&self.znodes, &self.overlay, self.znodes.key(path))
+                && let Some(node) = self.find(self.znodes.key(path))
                 && paths.insert(path)
             {
                 known += node.children().unsigned_abs() as usize;
@@ -298,8 +290,8 @@ fn stat_matches(node: &PendingZnode, wanted: &Stat) -> bool {
 }
 
 impl Answer {
-    /// From the answer to a record of [`Tree::prepare_keeper`], that to the request: a multi's, with one result for each
-    /// operation. An operation that had no effect is `Checked`.
+    /// Converts the answer to a record of [`Tree::prepare_keeper`] into one result for each Keeper operation.
+    /// An operation that had no effect is `Checked`.
     pub fn for_keeper(&self, extensions: impl Iterator<Item = Extension>) -> Self {
         let Self::Multi(parts) = self else { return self.clone() };
         let mut parts = parts.iter();

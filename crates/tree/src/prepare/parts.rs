@@ -1,7 +1,7 @@
-//! The operations that may be parts of a multi, alone or in one: from their [drafts](crate::draft) to the record, and to their
-//! [plans](crate::plan).
+//! Prepares create, delete, setData and check, alone or as *parts* of a multi. Each function validates a
+//! [draft](crate::draft), writes its body into the record, and adds its [plan](crate::plan) to the overlay.
 
-use super::{Seen, look, next_version, require};
+use super::{FoundNode, next_version, require};
 use crate::{
     Tree, acl,
     draft::{Create, Drafter, ModeKind, NeededSession, Parent, Part, PartData, PartKind, Span},
@@ -19,7 +19,7 @@ use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, SessionId, StatPersisted, TxnHeader, jute, restoring::ZnodeIncarnation,
 };
 
-/// Long ACLs, by their address, and what they were found to permit.
+/// The permissions that long ACLs, identified by their addresses, have already granted to this request.
 pub(super) type Granted = BTreeSet<(usize, Perms)>;
 
 /// The state shared by all parts of one request.
@@ -28,16 +28,12 @@ pub(super) struct Preparation<'a> {
     pub(super) identities: &'a [Id<'static>],
     /// Where the record begins in its buffer.
     pub(super) start: usize,
-    /// Of a multi, whose parts may all meet the same ACL.
+    /// Set only for a multi, whose parts may all check the same ACL.
     pub(super) granted: Option<&'a mut Granted>,
 }
 
-impl<'a> Preparation<'a> {
-    pub(super) fn new(header: &'a TxnHeader, identities: &'a [Id<'static>], start: usize) -> Self {
-        Self { header, identities, start, granted: None }
-    }
-
-    /// Writes a znode's path and data; where the data lies in the record.
+impl Preparation<'_> {
+    /// Writes a znode's path and data. Returns where the data lies in the record.
     #[inline(always)]
     fn put_path_and_data(&self, path: &str, value: PartData<'_>, out: &mut BytesMut) -> Span {
         let span = Span::new(out.len() - self.start + path.len() + 2 * size_of::<i32>(), value.data);
@@ -78,8 +74,8 @@ impl Tree {
         }
     }
 
-    /// T33, T34: the parts are checked one after the other, each seeing the ones before; if one fails, none counts, and
-    /// the record says so with error parts from there on.
+    /// T33, T34: validates the parts in order, each after the changes of those before it. If one fails, all
+    /// are undone, and the record has error parts from that one on.
     #[inline(never)]
     pub(super) fn prepare_multi<'d, P>(
         &mut self,
@@ -91,14 +87,14 @@ impl Tree {
         jute::put_count(out, parts.len());
         let mut granted = Granted::new();
         let preparation = &mut Preparation { granted: Some(&mut granted), ..*preparation };
-        let digest_before = self.digests.prepared();
+        let digest_before = self.digests.prepared;
         while let Some(part) = parts.next() {
             let (part, value) = draft(&self.drafter, part);
             let start = out.len();
             // The type, and a length that is filled in below.
             out.extend_from_slice(&(i64::from(part.op().to_i32()) << 32).to_be_bytes());
             let outcome = self.prepare_part(preparation, part, value, out);
-            // J6: only lists of ACLs can have grown so much.
+            // J6: only expanded ACLs can make the record too long.
             if let Err(error) =
                 outcome.and(require(!self.is_too_long(out.len() - preparation.start), ErrorCode::INVALID_ACL))
             {
@@ -113,7 +109,7 @@ impl Tree {
         }
     }
 
-    /// T28 from the session on; the draft has the lines before.
+    /// The checks of row T28, from that of the session on. The draft has made the earlier ones.
     #[inline(never)]
     fn prepare_create(
         &mut self,
@@ -139,7 +135,7 @@ impl Tree {
             value.encoded = None;
         }
         require(create.is_valid, ErrorCode::BAD_ARGUMENTS)?;
-        let found = look(&self.znodes, &self.overlay, Key { path: &path, hash });
+        let found = self.find(Key { path: &path, hash });
         require(found.is_none(), ErrorCode::NODE_EXISTS)?;
         require(!matches!(parent.pending.owner, Owner::Session(_)), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS)?;
         let parent_cversion = match create.options.as_ref().and_then(|options| options.parent_counter) {
@@ -156,7 +152,7 @@ impl Tree {
         }
         self.prepare_quota(zxid, &path, difference);
 
-        // At its end the counter stays, as Apache's does (T7).
+        // At its maximum the counter stays unchanged, as in Apache (T7).
         if parent_cversion > parent_before.cversion {
             (parent.pending.stat.cversion, parent.pending.stat.pzxid) = (parent_cversion, zxid);
         }
@@ -188,8 +184,8 @@ impl Tree {
             (OpCode::CreateContainer, _) => Owner::Container,
             (OpCode::CreateTtl, _) => Owner::Ttl(ttl_ms),
             (_, ModeKind::Ephemeral) => Owner::Session(session),
-            // The plain operations carry no more than the ephemeral flag: a container asked for with `create`
-            // becomes a persistent node, in Apache too.
+            // The records of create and create2 hold only the ephemeral flag. So a container that is
+            // requested with them becomes a persistent node, as in Apache.
             _ => Owner::Nobody,
         };
         let stat = StatPersisted {
@@ -222,7 +218,7 @@ impl Tree {
         parent: Key<'_>,
         counter: i32,
     ) -> Result<i32, ErrorCode> {
-        let parent = look(&self.znodes, &self.overlay, parent).ok_or(ErrorCode::NO_NODE)?;
+        let parent = self.find(parent).ok_or(ErrorCode::NO_NODE)?;
         let stat = parent.pending().stat;
         if counter <= stat.cversion.saturating_add(1) {
             return Ok(stat.cversion.wrapping_add(1));
@@ -233,7 +229,8 @@ impl Tree {
         Ok(counter)
     }
 
-    /// An entry for the parent of `child`, as yet without a change, if that exists and permits `perms`.
+    /// An entry with the unchanged state of `child`'s parent. Fails unless the parent exists and permits
+    /// `perms`.
     #[inline(always)]
     fn parent_entry(
         &self,
@@ -243,14 +240,14 @@ impl Tree {
         perms: Perms,
     ) -> Result<Entry, ErrorCode> {
         let key = parent.key(child);
-        let node = look(&self.znodes, &self.overlay, key);
+        let node = self.find(key);
         let node = node.ok_or(ErrorCode::NO_NODE)?;
         self.require_permission_once(preparation, &node, perms)?;
         let (zxid, path, pending) = (preparation.header.zxid, child.slice_ref(key.path), node.pending());
         Ok(Entry::new(zxid, path, key.hash, PlannedAction::Parent, pending))
     }
 
-    /// T29.
+    /// Follows the checks of row T29.
     #[inline(never)]
     fn prepare_delete(
         &mut self,
@@ -263,7 +260,7 @@ impl Tree {
         let TxnHeader { session, zxid, .. } = *preparation.header;
         self.require_session(session)?;
         let mut parent = self.parent_entry(preparation, &path, parent, Perms::DELETE)?;
-        let node = look(&self.znodes, &self.overlay, Key { path: &path, hash });
+        let node = self.find(Key { path: &path, hash });
         let mut pending = node.ok_or(ErrorCode::NO_NODE)?.pending();
         next_version(pending.stat.version, version)?;
         require(pending.children == 0, ErrorCode::NOT_EMPTY)?;
@@ -277,7 +274,8 @@ impl Tree {
         Ok(())
     }
 
-    /// T30. A path that names a node is valid, so it is looked at only when it does not.
+    /// Follows the checks of row T30. The path of an existing node is valid, so only a missing one is
+    /// validated.
     #[inline(always)]
     fn prepare_set_data(
         &mut self,
@@ -289,11 +287,11 @@ impl Tree {
     ) -> Result<(), ErrorCode> {
         let TxnHeader { session, zxid, time_ms, .. } = *preparation.header;
         self.require_session(session)?;
-        let node = look(&self.znodes, &self.overlay, Key { path: &path, hash });
+        let node = self.find(Key { path: &path, hash });
         let node = node.ok_or_else(|| missing(&path))?;
         self.require_permission_once(preparation, &node, Perms::WRITE)?;
         require(quota::is_valid_write(&path, value.data), ErrorCode::BAD_ARGUMENTS)?;
-        // Taken apart, which spares copying it.
+        // Destructuring avoids a copy.
         let PendingZnode {
             mut stat,
             children,
@@ -306,7 +304,7 @@ impl Tree {
         } = node.pending();
         let data_bytes = value.data.map_or(0, <[u8]>::len);
         let difference = Difference { count: 0, bytes: data_bytes as i64 - bytes_before as i64 };
-        // T30: the quota before the version.
+        // T30: the quota is checked before the version.
         self.check_quota(&path, difference)?;
         let version = next_version(stat.version, version)?;
         self.prepare_quota(zxid, &path, difference);
@@ -320,7 +318,7 @@ impl Tree {
         Ok(())
     }
 
-    /// T30, inside a multi.
+    /// Follows the checks of row T30. A check occurs only inside a multi.
     #[inline(never)]
     fn prepare_check(
         &mut self,
@@ -331,7 +329,7 @@ impl Tree {
     ) -> Result<(), ErrorCode> {
         let TxnHeader { session, zxid, .. } = *preparation.header;
         self.require_session(session)?;
-        let Some(node) = look(&self.znodes, &self.overlay, Key { path: &path, hash }) else {
+        let Some(node) = self.find(Key { path: &path, hash }) else {
             let incarnation = ZnodeIncarnation::decode(&path).ok_or_else(|| missing(&path))?;
             return self.prepare_incarnation_check(preparation, incarnation, version, out);
         };
@@ -344,7 +342,8 @@ impl Tree {
         Ok(())
     }
 
-    /// It needs the permissions of getACL, which returns the same fields.
+    /// A check whose path also encodes the czxid and aversion that the znode must have. It needs the
+    /// permissions of getACL, which returns the same fields.
     #[cold]
     fn prepare_incarnation_check(
         &mut self,
@@ -355,7 +354,7 @@ impl Tree {
     ) -> Result<(), ErrorCode> {
         require(path::is_valid(path), ErrorCode::BAD_ARGUMENTS)?;
         let key = self.znodes.key(path);
-        let node = look(&self.znodes, &self.overlay, key).ok_or(ErrorCode::NO_NODE)?;
+        let node = self.find(key).ok_or(ErrorCode::NO_NODE)?;
         self.require_permission_once(preparation, &node, Perms::READ.or(Perms::ADMIN))?;
         let pending = node.pending();
         require(pending.stat.czxid == czxid, ErrorCode::BAD_VERSION)?;
@@ -377,16 +376,17 @@ impl Tree {
         }
     }
 
-    /// The same, without going through a long list twice for one request. A refusal ends the request, so it is not remembered.
+    /// Checks a permission, but checks a long ACL only once for a request. A refusal ends the request, so it
+    /// need not be remembered.
     #[inline(always)]
     pub(super) fn require_permission_once(
         &self,
         preparation: &mut Preparation<'_>,
-        node: &Seen<'_>,
+        node: &FoundNode<'_>,
         perms: Perms,
     ) -> Result<(), ErrorCode> {
         let list = node.acl();
-        // No list that a node has, applied or prepared, is freed during the request, so no other gets its address.
+        // No applied or prepared ACL is freed during the request, so no other ACL can get this address.
         if list.len() > acl::FEW
             && let Some(granted) = &mut preparation.granted
             && !granted.insert((list.as_ptr().addr(), perms))
@@ -397,7 +397,7 @@ impl Tree {
     }
 }
 
-/// Why a path that should name a node does not.
+/// The error for a path that names no node.
 fn missing(path: &str) -> ErrorCode {
     if path::is_valid(path) { ErrorCode::NO_NODE } else { ErrorCode::BAD_ARGUMENTS }
 }
