@@ -1,16 +1,17 @@
-//! Keeps the old versions that pinned readers retain within the free memory.
+//! Slows writes so that the old versions which pinned readers retain fit into the free memory.
 //!
-//! A snapshot, and a voter's copy of the tree, would only start again if they were cancelled. So the server
-//! slows its writes for such a *needed* reader, and cancels only one that makes no progress. An *optional*
-//! reader, such as a backup, is cancelled instead. In an ensemble, the leader decides whose credit it
-//! obeys.
+//! A *pinned* reader stays at one zxid. It is *needed* if it would only start again after a cancellation: a
+//! snapshot, or a voter's copy of the tree. The server slows its writes for a needed reader, and cancels it
+//! only if it makes no progress. An *optional* reader, such as a backup, is cancelled instead. In an
+//! ensemble, the leader decides whose credit it obeys.
 //!
-//! A reader frees its versions only when it ends. If writes could use up all room at once, they would then
-//! stand still until that end. So they get half of the room at once, and the rest as the reader advances.
+//! The *room* is the free memory below [`Mark::Borrow`]. A reader frees its versions only when it ends, so
+//! writes that used all the room at once would stall until then. Their *allowance* is therefore half of the
+//! room at first, and grows by the rest as the reader advances.
 //!
-//! Writes must not stop for seconds, or their clients disconnect. But a slow disk advances in steps, and the
-//! room can vanish: other memory grows, or a follower receives the writes that were already on their way. So
-//! a [`Trickle`] of writes continues in any case, until the memory is used up.
+//! Clients disconnect if writes stop for seconds. But a slow disk advances in steps, and the room can vanish:
+//! other memory grows, or a follower receives writes that were already in flight. So a `Trickle` of writes
+//! continues in any case, until the memory is used up.
 
 use super::{
     Mark,
@@ -18,11 +19,11 @@ use super::{
 };
 use zkfast_config::MemoryBudget;
 
-/// Without room, a reader's progress still earns one part in this many of the limit.
-const LEAST_DIVISOR: u64 = 32;
+/// Even without room, a reader's whole progress raises the allowance by the limit divided by this number.
+const MIN_EARNING_DIVISOR: u64 = 32;
 
 /// After writes have overdrawn their credit, the reader needs at most 1/8 of its work to earn new credit.
-const DEBT_DIVISOR: u64 = 8;
+const OVERDRAFT_DIVISOR: u64 = 8;
 
 /// Bytes per second: about 250 small writes or new sessions. It takes 4 MiB in a minute.
 const TRICKLE_RATE: u64 = 64 << 10;
@@ -35,10 +36,10 @@ pub struct Moment {
     pub written_bytes: u64,
 }
 
-/// What must happen to the readers after a step.
+/// The action that the pipeline must take after [`Brake::step`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReaderVerdict {
-    /// They have room.
+    /// The readers have enough room.
     Continue,
     /// No reader is needed, and the optional ones retain too much.
     CancelOptional,
@@ -51,14 +52,14 @@ pub enum ReaderVerdict {
 #[derive(Debug, Default)]
 struct Trickle {
     balance: i64,
-    /// The last step, if the allowance was used up then.
+    /// The time of the last step, if the allowance was used up then.
     last: Option<Moment>,
 }
 
 impl Trickle {
     /// Returns the bytes that may be written.
-    fn step(&mut self, now: Moment, is_needed: bool) -> u64 {
-        let last = std::mem::replace(&mut self.last, is_needed.then_some(now));
+    fn step(&mut self, now: Moment, is_active: bool) -> u64 {
+        let last = std::mem::replace(&mut self.last, is_active.then_some(now));
         self.balance = last.map_or(0, |last| {
             let earned = (now.now_ms - last.now_ms) * TRICKLE_RATE / 1000;
             let spent = now.written_bytes - last.written_bytes;
@@ -67,21 +68,22 @@ impl Trickle {
         self.balance.max(0) as u64
     }
 
-    /// Makes one large write delay the next writes by at most 1 s.
-    fn limit_debt(&mut self) {
+    /// Bounds the negative balance, so that one large write delays the next writes by at most 1 s.
+    fn limit_overdraft(&mut self) {
         self.balance = self.balance.max(-(TRICKLE_RATE as i64));
     }
 }
 
-/// All sizes are bytes. The *footprint* is the tree, its old versions and the gaps among them. Deletes do not
-/// raise it, and gaps count because compaction cannot move old versions.
+/// Computes the credit. All sizes are bytes. The *footprint* is the tree, its old versions and the gaps among
+/// them. Deletes do not raise it, and gaps count because compaction cannot move old versions.
 #[derive(Debug, Default)]
 pub struct Brake {
     /// The smallest footprint since readers last retained nothing.
     least_footprint: u64,
-    /// How far the footprint may grow beyond that, until the slowest needed reader advances.
+    /// The allowance: how far the footprint may exceed `least_footprint` until the slowest needed reader
+    /// advances.
     allowed: u64,
-    /// The progress of that reader, and since when it has been there, in milliseconds.
+    /// That reader's progress, and the time of its last advance, in milliseconds.
     slowest: Option<(f32, u64)>,
     trickle: Trickle,
     credit: Option<u64>,
@@ -102,8 +104,8 @@ impl Brake {
         self.is_overrun
     }
 
-    /// Follows a measurement. `readers` counts the old versions of each reader, and only the gaps in the
-    /// heap. `progress` is that of the slowest needed reader, from 0 to 1.
+    /// Updates the credit after a measurement. `readers` counts the old versions of each reader, and only the
+    /// gaps in the heap. `progress` is that of the slowest needed reader, from 0 to 1.
     pub fn step(
         &mut self,
         size: Measurement,
@@ -111,24 +113,24 @@ impl Brake {
         progress: Option<f32>,
         now: Moment,
     ) -> ReaderVerdict {
-        let (taken, least) = (self.measure_growth(readers), least_bytes(size));
+        let (growth, min_earning) = (self.measure_growth(readers), min_earning_bytes(size));
         let is_used_up = size.room(Mark::Last) == 0;
         let Some(progress) = progress.filter(|_| size.limit_bytes < u64::MAX) else {
             *self = Self { least_footprint: self.least_footprint, ..Self::default() };
-            let is_too_much = is_used_up || taken >= least && size.room(Mark::Full) == 0;
+            let is_too_much = is_used_up || growth >= min_earning && size.room(Mark::Full) == 0;
             return if is_too_much { ReaderVerdict::CancelOptional } else { ReaderVerdict::Continue };
         };
-        let stalled_ms = self.follow(progress, taken, size, now.now_ms);
-        let allowance = self.allowed.saturating_sub(taken);
+        let stalled_ms = self.earn(progress, growth, size, now.now_ms);
+        let allowance = self.allowed.saturating_sub(growth);
         let trickle = self.trickle.step(now, allowance == 0);
         if size.room(Mark::Full) > 0 {
-            self.trickle.limit_debt();
+            self.trickle.limit_overdraft();
         }
-        self.is_overrun = is_used_up && taken > least;
+        self.is_overrun = is_used_up && growth > min_earning;
         let credit = if self.is_overrun { 0 } else { allowance.max(trickle) };
         self.credit = Some(credit);
         // A tiny credit counts as short: it slows all writes, even those that create no old version.
-        if credit > least / DEBT_DIVISOR {
+        if credit > min_earning / OVERDRAFT_DIVISOR {
             ReaderVerdict::Continue
         } else {
             ReaderVerdict::Short { stalled_ms }
@@ -142,31 +144,31 @@ impl Brake {
         footprint - self.least_footprint.max(live)
     }
 
-    /// Divides the room evenly over the work that the reader has left. Returns for how many milliseconds it
-    /// has not advanced.
-    fn follow(&mut self, progress: f32, taken: u64, size: Measurement, now_ms: u64) -> u64 {
+    /// Raises the allowance, by dividing the room evenly over the reader's remaining work. Returns the
+    /// milliseconds since the reader last advanced.
+    fn earn(&mut self, progress: f32, growth: u64, size: Measurement, now_ms: u64) -> u64 {
         let (budget, room) = (MemoryBudget::of(size.limit_bytes), size.room(Mark::Borrow));
         // Half of the memory below the last mark is left for the trickle, so that small writes continue.
-        let [least, queued] =
-            [least_bytes(size), queued_bytes_max(budget)].map(|bytes| bytes.min(size.room(Mark::Last) / 2));
+        let [min_earning, queued] = [min_earning_bytes(size), queued_bytes_max(budget)]
+            .map(|bytes| bytes.min(size.room(Mark::Last) / 2));
         if self.slowest.is_none() {
             // Every later write waits for those that are queued already.
-            self.allowed = taken + (room / 2).max(queued);
+            self.allowed = growth + (room / 2).max(queued);
         }
         let (before, since_ms) = self.slowest.unwrap_or((progress, now_ms));
         let advance = (progress - before).max(0.0);
         let part = (advance / (1.0 - before).max(f32::EPSILON)).min(1.0);
-        let earned = (room as f32 * part).max(least as f32 * advance) as u64;
-        let carried = self.allowed.max(taken.saturating_sub(least / DEBT_DIVISOR));
-        self.allowed = (carried + earned).clamp((taken + room) / 2, taken + room.max(queued));
+        let earned = (room as f32 * part).max(min_earning as f32 * advance) as u64;
+        let carried = self.allowed.max(growth.saturating_sub(min_earning / OVERDRAFT_DIVISOR));
+        self.allowed = (carried + earned).clamp((growth + room) / 2, growth + room.max(queued));
         let since_ms = if progress.to_bits() == before.to_bits() { since_ms } else { now_ms };
         self.slowest = Some((progress, since_ms));
         now_ms - since_ms
     }
 }
 
-const fn least_bytes(size: Measurement) -> u64 {
-    size.limit_bytes / LEAST_DIVISOR
+const fn min_earning_bytes(size: Measurement) -> u64 {
+    size.limit_bytes / MIN_EARNING_DIVISOR
 }
 
 /// The most bytes of writes that wait for admission or for their commit, while no credit is short.

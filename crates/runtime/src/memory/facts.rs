@@ -1,4 +1,5 @@
-//! The numbers from which the [grant](super::grant) follows, and the place where threads publish them.
+//! The measurements from which the [grant](super::grant) is computed, and the atomics in which threads
+//! publish them.
 //!
 //! Each number has one writer. Metrics may show a fact, but no decision reads a metric. All sizes are bytes.
 
@@ -83,11 +84,11 @@ impl Fact {
     }
 }
 
-/// Written by the pipeline. Most fields are those of [`MemoryFacts`].
+/// Written by the pipeline. [`MemoryFacts`] describes the fields of the same names.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct PipelineFacts {
-    /// 0 if there is none.
+    /// The memory limit of the process, or 0 if there is none.
     pub limit: Fact,
     pub tree: Fact,
     /// The whole process, plus a reserve for ending all sessions. 0 without a limit.
@@ -97,15 +98,15 @@ pub struct PipelineFacts {
     pub(crate) is_used_up: AtomicBool,
     /// Whether writes may soon be slowed for a snapshot.
     pub is_braking: AtomicBool,
-    /// While watches must make room for a tree that the leader lets grow: the time of the last measurement,
-    /// in milliseconds of the server's clock. Otherwise 0.
+    /// Not 0 while watches must be dropped for a tree that the leader lets grow. The value is the time of the
+    /// last measurement, in milliseconds of the server's clock.
     pub sheds_watches_ms: Fact,
 }
 
-/// Written by the thread that follows the container.
+/// Written by the thread that monitors the container's memory.
 #[derive(Debug, Default)]
 pub struct ContainerFacts {
-    /// 0 if there is none.
+    /// The container's memory limit, or 0 if there is none.
     pub limit: Fact,
     pub files: Fact,
 }
@@ -125,7 +126,8 @@ pub struct CoreFacts {
 }
 
 impl CoreFacts {
-    /// The stores precede the core's next reading, so that two cores cannot both take the last free memory.
+    /// SeqCst orders the stores before the core's next loads, so two cores cannot both take the last free
+    /// memory.
     #[inline]
     pub fn set_charge(&self, charge: Charge) {
         self.input.0.store(charge.input as u64, SeqCst);
@@ -157,7 +159,8 @@ impl SharedFacts {
         Self { cores: (0..=client_cores).map(|_| CoreFacts::default()).collect(), ..Self::default() }
     }
 
-    /// Each thread has its own copy of the `budget`, which it replaces at a reload.
+    /// Collects the current facts. Each thread has its own copy of the `budget`, which it replaces at a
+    /// reload.
     pub fn read(&self, budget: MemoryBudget) -> MemoryFacts {
         let (mut clients, mut lasting_watches) = (Charge::default(), 0);
         for core in &self.cores {

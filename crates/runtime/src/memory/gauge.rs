@@ -1,21 +1,21 @@
-//! Measures the process, and publishes the facts that follow: the server's part, and whether the memory is
-//! full. Nothing here depends on what has filled the memory, so an unforeseen cause is covered too.
+//! Measures the process, and publishes two facts: the memory without the clients' part, and whether the
+//! memory is full. The result does not depend on what has filled the memory, so it covers unforeseen causes.
 
 use super::{Mark, facts::SharedFacts};
 use std::sync::atomic::Ordering::Relaxed;
 use zkfast_config::MemoryBudget;
 
-/// The mark `Return` is logged again after this long below it, milliseconds.
-const CALM_MS: u64 = 600_000;
+/// Reaching [`Mark::Return`] is logged again only after this many milliseconds below it.
+const LOG_AGAIN_MS: u64 = 600_000;
 
 /// The time that compaction gets for the gaps of a reader that has ended, milliseconds.
 const COMPACTION_MS: u64 = 1000;
 
-/// A short peak is at most one part in this many of the limit.
+/// A short peak counts for at most the limit divided by this number.
 const PEAK_DIVISOR: u64 = 32;
 
-/// The least room for the pool and the copies of a few writes of 1 MiB: on their way to the log, and also to
-/// two followers.
+/// The minimum memory for the pool and the copies of a few writes of 1 MiB. A standalone server copies them
+/// for its log, and a member also for two followers.
 const RESERVE_BYTES_MIN: usize = 8 << 20;
 const MEMBER_RESERVE_BYTES_MIN: usize = 12 << 20;
 
@@ -40,9 +40,9 @@ pub struct Measurement {
     /// The unused part of the pool, and the [reserve for writes](write_reserve_bytes). They are not in
     /// `bytes`.
     pub reserved_bytes: u64,
-    /// The part of `bytes` that has come recently, and may soon be gone: mostly copies of writes, for which
-    /// the reserve is counted already.
-    pub passing_bytes: u64,
+    /// The part of `bytes` that is a short peak: it was allocated recently, and may soon be freed. Most of it
+    /// is copies of writes, which `reserved_bytes` already counts.
+    pub peak_bytes: u64,
     pub tree: TreeMemory,
     pub limit_bytes: u64,
     /// Whether these are addresses and `ulimit -v`, instead of memory.
@@ -50,7 +50,7 @@ pub struct Measurement {
 }
 
 impl Measurement {
-    /// The one that is closer to its limit.
+    /// The measurement that is closer to its limit.
     fn tighter(self, other: Self) -> Self {
         let product = |a: Self, b: Self| u128::from(a.sum()) * u128::from(b.limit_bytes);
         if product(other, self) > product(self, other) { other } else { self }
@@ -62,7 +62,7 @@ impl Measurement {
 
     /// The sum without short peaks.
     const fn steady_sum(self) -> u64 {
-        self.sum() - self.passing_bytes
+        self.sum() - self.peak_bytes
     }
 
     /// The bytes by which the sum can grow before it reaches the mark. Only the last mark counts short peaks.
@@ -100,11 +100,11 @@ pub struct MemoryGauge {
     process: Option<ProcessSize>,
     last: Measurement,
     is_full: bool,
-    /// When the process was last above the mark `Return`.
+    /// When the process was last above [`Mark::Return`].
     high_at_ms: Option<u64>,
     /// The clients' part of the process at the last measurement.
     client_bytes: u64,
-    /// The steady part of the process beside the tree and its old versions, and the time of that measurement.
+    /// The memory beside the tree and its old versions, without short peaks, and when it was measured.
     overhead: Option<(u64, u64)>,
     /// The peak of the retained bytes, and when it expires. Until then, gaps count as old versions.
     recently_retained: (u64, u64),
@@ -115,7 +115,7 @@ impl MemoryGauge {
         Self { process: ProcessSize::open(), ..Self::default() }
     }
 
-    /// See [`ProcessSize::resident_bytes`]. 0 if the process cannot be measured.
+    /// The memory of the process that the kernel cannot reclaim, or 0 if it cannot be measured.
     pub fn resident_bytes(&self) -> u64 {
         self.process.as_ref().map_or(0, ProcessSize::resident_bytes)
     }
@@ -126,8 +126,8 @@ impl MemoryGauge {
         self.last.bytes - self.last.outside_bytes > Mark::Last.of(self.last.limit_bytes)
     }
 
-    /// Records and publishes a measurement, before which free memory has been returned. If `process_bytes` is
-    /// 0, the size of the process is that of the tree.
+    /// Records and publishes a measurement. Return free memory to the kernel first. If `process_bytes` is 0,
+    /// the size of the tree stands in for that of the process.
     pub fn record(
         &mut self,
         facts: &SharedFacts,
@@ -167,23 +167,23 @@ impl MemoryGauge {
         // Memory that the clients have just freed may not be back with the kernel yet.
         let client_bytes = (clients.total() as u64).saturating_sub(facts.socket_bytes());
         let client_bytes = std::mem::replace(&mut self.client_bytes, client_bytes).max(client_bytes);
-        let size = self.judge(size, now_ms);
+        let size = self.update(size, now_ms);
         facts.pipeline.server.set((process_bytes + reserve).saturating_sub(client_bytes));
         facts.pipeline.is_full.store(self.is_full, Relaxed);
         facts.pipeline.is_used_up.store(size.room(Mark::Last) == 0, Relaxed);
         size
     }
 
-    /// Decides whether the memory is full. Returns `size` with its `passing_bytes`.
-    fn judge(&mut self, size: Measurement, now_ms: u64) -> Measurement {
+    /// Decides whether the memory is full. Returns `size` with its `peak_bytes`.
+    fn update(&mut self, size: Measurement, now_ms: u64) -> Measurement {
         let size = self.with_peak(size, now_ms);
         self.last = size;
         if size.bytes >= Mark::Return.of(size.limit_bytes)
-            && self.high_at_ms.replace(now_ms).is_none_or(|high_at_ms| now_ms >= high_at_ms + CALM_MS)
+            && self.high_at_ms.replace(now_ms).is_none_or(|high_at_ms| now_ms >= high_at_ms + LOG_AGAIN_MS)
         {
             log::info!("{}: returning free memory at once, and compacting the tree", size.describe());
         }
-        // The state ends a little below its mark, so that it does not flap.
+        // Hysteresis: the state ends only 1/64 of the limit below its mark.
         let slack = if self.is_full { size.limit_bytes / 64 } else { 0 };
         // The brake limits old versions, so like short peaks they may use the reserve without a refusal.
         let lasting_bytes = size.steady_sum().saturating_sub(self.old_version_bytes(size.tree, now_ms));
@@ -202,7 +202,7 @@ impl MemoryGauge {
         size
     }
 
-    /// Includes the gaps that old versions have just left, which compaction has had no time to close.
+    /// The memory of old versions, with the gaps that they have left within the last [`COMPACTION_MS`].
     fn old_version_bytes(&mut self, tree: TreeMemory, now_ms: u64) -> u64 {
         let (recent, until_ms) = self.recently_retained;
         if tree.retained >= recent || now_ms >= until_ms {
@@ -211,7 +211,7 @@ impl MemoryGauge {
         self.recently_retained.0.min(tree.retained + tree.gaps)
     }
 
-    /// Lets the overhead beside the tree fall at once, but rise by only 1 % of the limit in a second.
+    /// Sets `peak_bytes`. The steady overhead falls at once, but rises by only 1 % of the limit per second.
     fn with_peak(&mut self, size: Measurement, now_ms: u64) -> Measurement {
         let overhead = size.sum().saturating_sub(size.outside_bytes + size.tree.live + size.tree.retained);
         let (before, before_ms) = self.overhead.unwrap_or((overhead, now_ms));
@@ -219,7 +219,7 @@ impl MemoryGauge {
         let least = overhead.saturating_sub(size.limit_bytes / PEAK_DIVISOR);
         let steady = before.saturating_add(rise).clamp(least, overhead);
         self.overhead = Some((steady, now_ms));
-        Measurement { passing_bytes: overhead - steady, ..size }
+        Measurement { peak_bytes: overhead - steady, ..size }
     }
 }
 
@@ -251,7 +251,7 @@ impl ProcessSize {
         Some(Self { statm: zkfast_procfs::Statm::open().ok()?, address_space_limit: address_space_limit() })
     }
 
-    /// The memory that the kernel cannot take back: what is resident and no page of a file.
+    /// The memory that the kernel cannot reclaim: the resident pages that no file backs.
     pub fn resident_bytes(&self) -> u64 {
         let [_, resident, files] = self.read();
         resident.saturating_sub(files)
@@ -262,7 +262,7 @@ impl ProcessSize {
         self.address_space_limit.map(|limit| (self.read()[0], limit))
     }
 
-    /// The first three fields, in bytes.
+    /// The fields `size`, `resident` and `shared` of `/proc/self/statm`, in bytes.
     fn read(&self) -> [u64; 3] {
         self.statm.pages().map(|pages| pages * rustix::param::page_size() as u64)
     }
@@ -283,10 +283,10 @@ mod tests {
     fn gauge_is_full_from_90_percent() {
         let mut gauge = MemoryGauge::default();
         for (percent, is_full) in [(89, false), (90, true), (89, true), (88, false), (96, true)] {
-            gauge.judge(size(percent), 0);
+            gauge.update(size(percent), 0);
             assert_eq!((gauge.is_full, gauge.is_exhausted()), (is_full, percent > 95), "{percent} %");
         }
-        gauge.judge(Measurement { outside_bytes: 20 << 20, ..size(96) }, 0);
+        gauge.update(Measurement { outside_bytes: 20 << 20, ..size(96) }, 0);
         assert!(gauge.is_full && !gauge.is_exhausted());
     }
 
@@ -296,7 +296,7 @@ mod tests {
         let mut gauge = MemoryGauge::default();
         for (now_ms, retained, gaps, is_full) in [(0, 8, 0, false), (999, 0, 8, false), (9000, 0, 8, true)] {
             let tree = TreeMemory { live: 0, retained: retained * PERCENT, gaps: gaps * PERCENT };
-            gauge.judge(Measurement { reserved_bytes: 10 * PERCENT, tree, ..size(84) }, now_ms);
+            gauge.update(Measurement { reserved_bytes: 10 * PERCENT, tree, ..size(84) }, now_ms);
             assert_eq!(gauge.is_full, is_full, "at {now_ms} ms");
         }
     }
@@ -317,7 +317,7 @@ mod tests {
             (20_100, 100, 20, true),
         ] {
             let tree = TreeMemory { retained: old_percent * PERCENT, ..TreeMemory::default() };
-            gauge.judge(Measurement { reserved_bytes: 10 * PERCENT, tree, ..size(percent - 10) }, now_ms);
+            gauge.update(Measurement { reserved_bytes: 10 * PERCENT, tree, ..size(percent - 10) }, now_ms);
             assert_eq!(gauge.is_full, is_full, "at {now_ms} ms");
         }
     }

@@ -11,8 +11,8 @@ const BASE_BYTES: u64 = 12 << 20;
 /// A smaller tree is not the cause of a full memory, so it may always grow.
 const TREE_BYTES_MIN: u64 = 4 << 20;
 
-/// Stands in for "no limit", so that no sum overflows.
-const ENDLESS_BYTES: u64 = 1 << 50;
+/// Replaces "no limit", so that no sum overflows.
+const UNLIMITED_BYTES: u64 = 1 << 50;
 
 /// The limits that follow from the facts. A user of memory may already have more than its limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -28,17 +28,17 @@ pub struct Grant {
     pub output: u64,
     /// Watches and idle connections. Beyond it, a new watch closes the largest holder of watches.
     pub watches: u64,
-    /// How much more old versions may borrow.
+    /// The additional memory that old versions may take.
     pub old_versions: u64,
 }
 
-/// See [`super`] for the sum and the marks. [`MemoryBudget`] has the other sizes: the pool is 1/20 of the
-/// limit and at least 4 MiB, the tree's share is 3/4 of a limit of about 2 GiB or more, and a core takes 2.5
-/// MiB.
+/// Computes the limits. [`super`] defines the sum and the marks. [`MemoryBudget`] has the other sizes: the
+/// pool is 1/20 of the limit and at least 4 MiB, the tree's share is 3/4 of a limit of about 2 GiB or more,
+/// and a core takes 2.5 MiB.
 pub fn grant(facts: &MemoryFacts) -> Grant {
-    let budget = MemoryBudget::of(facts.budget.limit_bytes().unwrap_or(ENDLESS_BYTES));
+    let budget = MemoryBudget::of(facts.budget.limit_bytes().unwrap_or(UNLIMITED_BYTES));
     let (limit, pool) = (budget.limit_bytes().unwrap_or(0), budget.pool_bytes() as u64);
-    let below = |mark: Mark, bytes: u64| mark.of(limit).saturating_sub(bytes);
+    let room = |mark: Mark, bytes: u64| mark.of(limit).saturating_sub(bytes);
     let [input, output, watches] =
         [facts.clients.input, facts.clients.output, facts.clients.watches].map(|bytes| bytes as u64);
     let buffers = (input + output).max(pool);
@@ -49,23 +49,23 @@ pub fn grant(facts: &MemoryFacts) -> Grant {
     let server = facts.server.max(server_min);
 
     // Buffers always have the pool, and may borrow more. Only their clients can free them, so they stop one
-    // pool below their mark. That gap is for the tree, the watches and a snapshot. `Limit::of` changes the
-    // value only in simulators.
+    // pool below `Mark::Borrow`. That gap is for the tree, the watches and a snapshot. `Limit::of` changes
+    // the value only in simulators.
     let buffers_beside = |bytes: u64| {
-        Limit::ClientMemoryBytes.of(below(Mark::Borrow, bytes.saturating_add(pool)).max(pool) as usize) as u64
+        Limit::ClientMemoryBytes.of(room(Mark::Borrow, bytes.saturating_add(pool)).max(pool) as usize) as u64
     };
 
     // Files on a tmpfs close no connection, and neither does the tree's growth: output that was granted stays
     // granted until its client has read it.
     let output_room = buffers_beside(server + watches).checked_sub(input + output);
-    let granted_output = output_room.map_or(facts.granted_output.min(output), |room| output + room);
+    let granted_output = output_room.map_or(facts.granted_output.min(output), |free| output + free);
 
     // Watches always have half a pool, and their limit is half a pool beyond the mark `Full`. The tree stops
     // at that mark, so its growth always leaves room for the watch of a lock.
     let watches_min = pool / 2;
 
-    // The tree lends watches the part of its share for which they have no other room.
-    let beside_share = below(Mark::Full, base + budget.tree_bytes() + pool).max(watches_min);
+    // Watches that do not fit beside the tree's share take the excess from that share.
+    let beside_share = room(Mark::Full, base + budget.tree_bytes() + pool).max(watches_min);
     let beside_watches = budget.tree_bytes().saturating_sub(watches.saturating_sub(beside_share));
     let by_gauge = match (facts.is_full, facts.is_used_up) {
         (false, _) => u64::MAX,
@@ -80,8 +80,8 @@ pub fn grant(facts: &MemoryFacts) -> Grant {
         buffers: buffers_beside(server + facts.files + watches),
         buffers_max: buffers_beside(server_min + facts.lasting_watches),
         output: granted_output.max(buffers_beside(u64::MAX)),
-        watches: below(Mark::Full, server + buffers) + watches_min,
-        old_versions: below(Mark::Borrow, server + watches + buffers),
+        watches: room(Mark::Full, server + buffers) + watches_min,
+        old_versions: room(Mark::Borrow, server + watches + buffers),
     };
     grant.check(facts);
     grant

@@ -1,6 +1,6 @@
 //! Decides who may use how much of the memory limit (row R9).
 //!
-//! The server's memory is one sum. Each addend is a [fact](facts::MemoryFacts) with one writer:
+//! The server's memory is one sum. Each addend is a [fact](facts::MemoryFacts), a number with one writer:
 //!
 //! ```text
 //! sum = server     the process without the clients' memory: the tree, old versions, gaps, copies of writes
@@ -14,10 +14,10 @@
 //! the process, and the [brake] turns the room for old versions into a credit for writes. The client cores
 //! and the pipeline act on the results. This module imports neither of them.
 //!
-//! The promises, in the order in which a growing sum costs something:
+//! As the sum grows, the server takes these steps in order:
 //!
 //! 1. Free memory is lent: to buffers, to old versions, and from the tree's share to watches.
-//! 2. Large messages wait, and writes are slowed for a snapshot. An optional reader loses its view.
+//! 2. Large messages wait, and writes are slowed for a snapshot. A backup's reader is cancelled.
 //! 3. Writes that add data are refused. Reads, deletes, sessions, locks and new watches continue.
 //! 4. A connection is closed only for memory that it holds itself: unread output, or the most watches.
 //!
@@ -34,11 +34,12 @@ pub mod grant;
 pub enum Mark {
     /// Free memory goes back to the kernel at once, and the tree is compacted. No client notices that.
     Return = 75,
-    /// Buffers and old versions borrow no more.
+    /// Buffers and old versions may not grow any more.
     Borrow = 85,
-    /// The tree counts as full, and a backup loses its view.
+    /// The tree counts as full, and a backup's reader is cancelled.
     Full = 90,
-    /// Locks are refused too, and old versions stop growing. The rest is for the allocator and the kernel.
+    /// Creates of locks are refused too, and old versions stop growing. The rest is for the allocator and the
+    /// kernel.
     Last = 95,
 }
 

@@ -6,29 +6,30 @@ use std::{
     thread::{self, ThreadId},
 };
 
-/// Reading a thread's CPU time is a system call, so short turns share one reading. A turn appears up to this much longer than it was.
+/// Reading a thread's CPU time is a system call, so it is done at most once in this many milliseconds. A turn
+/// can therefore appear up to this much longer than it was.
 const SAMPLE_MS: u64 = 4;
 
 /// The activity of a core's thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Doing {
-    /// It has not taken a turn yet.
+    /// The thread has not begun its first turn.
     Nothing,
-    /// It takes a turn.
+    /// It is in a turn.
     Turning,
-    /// It waits for something to do.
+    /// It waits for work.
     Asleep,
-    /// It writes to the log.
+    /// It writes to the transaction log.
     Writing,
 }
 
-/// A core's activity, and when it last began a turn: one plain store each time that this changes. Written by whichever
-/// thread takes the core's turns.
+/// A core's activity and the start time of its last turn, packed so that a change is one plain store. Written
+/// by the thread that currently runs the core's turns.
 #[derive(Debug, Default)]
 pub struct Activity(AtomicU64);
 
 impl Activity {
-    /// Bits of [`Doing`], below the time.
+    /// The low bits hold the [`Doing`], and the others the time.
     const BITS: u32 = 2;
 
     /// Records the start of a turn, in milliseconds of the server's clock.
@@ -40,8 +41,8 @@ impl Activity {
     /// Changes the activity, keeping the start time of the turn.
     #[inline]
     pub fn go_on(&self, doing: Doing) {
-        let seen = self.0.load(Relaxed) >> Self::BITS << Self::BITS;
-        self.0.store(seen | doing as u64, Relaxed);
+        let time_bits = self.0.load(Relaxed) >> Self::BITS << Self::BITS;
+        self.0.store(time_bits | doing as u64, Relaxed);
     }
 
     /// The core's activity, and when its last turn began.
@@ -56,12 +57,13 @@ impl Activity {
 #[derive(Debug, Default)]
 pub struct TurnMeter {
     sampled_ms: u64,
-    /// The last reading, microseconds. The pipeline can move to another thread.
+    /// The thread and its CPU time in microseconds at the last sample. The pipeline can change threads.
     cpu: Option<(ThreadId, u64)>,
 }
 
 impl TurnMeter {
-    /// Call between two turns. If it takes a sample, returns the elapsed time and the CPU time since the last one, in milliseconds.
+    /// Call this between two turns. Every `SAMPLE_MS` it raises `longest_ms`, and returns the elapsed time
+    /// and the CPU time since the last sample, in milliseconds.
     #[inline]
     pub fn note(&mut self, now_ms: u64, longest_ms: &AtomicU64) -> Option<(u64, u64)> {
         if now_ms < self.sampled_ms + SAMPLE_MS { None } else { self.sample(now_ms, longest_ms) }

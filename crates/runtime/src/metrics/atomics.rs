@@ -2,42 +2,37 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// A number that only grows, written by one thread.
+/// A number that only grows. Only its owning thread may change it.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// One more. Only the owning thread may call this.
     #[inline]
     pub fn increment(&self) {
         self.add(1);
     }
 
-    /// `count` more. Only the owning thread may call this.
     #[inline]
     pub fn add(&self, count: u64) {
         self.0.store(self.0.load(Relaxed).wrapping_add(count), Relaxed);
     }
 
-    /// The number now, from any thread.
     #[inline]
     pub fn get(&self) -> u64 {
         self.0.load(Relaxed)
     }
 }
 
-/// A number that goes up and down, written by one thread.
+/// A number that goes up and down. Only its owning thread may change it.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicU64);
 
 impl Gauge {
-    /// One more. Only the owning thread may call this.
     #[inline]
     pub fn increment(&self) {
         self.0.store(self.0.load(Relaxed) + 1, Relaxed);
     }
 
-    /// One less. Only the owning thread may call this.
     #[inline]
     pub fn decrement(&self) {
         let now = self.0.load(Relaxed);
@@ -45,13 +40,11 @@ impl Gauge {
         self.0.store(now - 1, Relaxed);
     }
 
-    /// This much. Only the owning thread may call this.
     #[inline]
     pub fn set(&self, value: u64) {
         self.0.store(value, Relaxed);
     }
 
-    /// The number now, from any thread.
     #[inline]
     pub fn get(&self) -> u64 {
         self.0.load(Relaxed)

@@ -1,7 +1,7 @@
-//! Per-core counters. One writer each, Relaxed loads and stores, read by whoever answers `mntr`.
+//! The counters of each core. Each has one writer, and any thread that answers `mntr` may read it.
 //!
-//! Counters only grow; `srst` is a subtraction on the reader's side ([`super::snapshot::Totals`]). Each block is
-//! aligned so that no two cores write to one cache line (128 bytes: adjacent lines are fetched in pairs).
+//! Counters only grow: `srst` makes the reader subtract earlier [`Totals`](super::snapshot::Totals). The
+//! structs are aligned so that no two cores write to one cache line (128 bytes: lines are fetched in pairs).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -21,7 +21,7 @@ use super::{
 /// The stages of a write, in order. On a learner, `leader` replaces the first two.
 pub const STAGES: [&str; 7] = ["queue", "prepare", "leader", "disk", "quorum", "apply", "reply"];
 
-/// Last, least and greatest of a size in bytes, written by one thread; extremes are forgotten by `srst`.
+/// The last, smallest and largest of a series of sizes in bytes, written by one thread. `srst` resets them.
 #[derive(Debug)]
 pub struct SizeGauge {
     last: AtomicU64,
@@ -37,7 +37,7 @@ impl Default for SizeGauge {
 }
 
 impl SizeGauge {
-    /// Notes one size. Only the owning thread may call this.
+    /// Only the owning thread may call this.
     #[inline]
     pub fn note(&self, bytes: u64) {
         self.last.store(bytes, Relaxed);
@@ -50,13 +50,13 @@ impl SizeGauge {
         }
     }
 
-    /// Last, least and greatest; -1 each if there was none (as Apache's `BufferStats` says it).
+    /// The last, smallest and largest size, or -1 for each if there was none, as in Apache's `BufferStats`.
     pub fn read(&self) -> [i64; 3] {
-        // u64::MAX, the mark for none, is -1.
+        // `u64::MAX` marks "none", and becomes -1.
         [&self.last, &self.min, &self.max].map(|size| size.load(Relaxed) as i64)
     }
 
-    /// Forgets all, from any thread.
+    /// Any thread may call this.
     pub fn reset(&self) {
         for size in [&self.last, &self.min, &self.max] {
             size.store(u64::MAX, Relaxed);
@@ -69,13 +69,11 @@ impl SizeGauge {
 pub struct NamedCounters(Mutex<BTreeMap<String, u64>>);
 
 impl NamedCounters {
-    /// Adds to each of these.
     pub fn add(&self, more: BTreeMap<String, u64>) {
         let mut counts = locked(&self.0);
         more.into_iter().for_each(|(name, count)| *counts.entry(name).or_default() += count);
     }
 
-    /// The numbers now, from any thread.
     pub fn read(&self) -> BTreeMap<String, u64> {
         locked(&self.0).clone()
     }
@@ -86,7 +84,7 @@ impl NamedCounters {
 pub struct ReasonCounters(OnceLock<Box<[(&'static str, Counter)]>>);
 
 impl ReasonCounters {
-    /// Creates the counters.
+    /// Creates a counter for each name. The writer calls this before it counts.
     pub fn set_names(&self, names: &[&'static str]) {
         self.0.get_or_init(|| names.iter().map(|name| (*name, Counter::default())).collect());
     }
@@ -110,14 +108,13 @@ impl ReasonCounters {
     }
 }
 
-/// The numbers of one client core. Lives as long as the process, in an `Arc` shared with every other core.
+/// The counters of one client core. They live as long as the process, and all threads share them.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct CoreCounters {
     pub readiness: super::readiness::ReadinessReport,
     /// The CPU time of the longest turn since `srst`, milliseconds.
     pub turn_max_ms: AtomicU64,
-    /// The core's current activity.
     pub activity: Activity,
     /// Requests, pings and handshakes received.
     pub packets_received: Counter,
@@ -129,21 +126,21 @@ pub struct CoreCounters {
     pub bytes_sent: Counter,
     /// Bytes of watch events.
     pub watch_bytes: Counter,
-    /// Connections open now, with and without a session.
+    /// Open connections, with or without a session.
     pub connections: Gauge,
-    /// Requests taken in and not yet answered.
+    /// Requests received and not yet answered.
     pub outstanding: Gauge,
-    /// Watches set now (a path watched by a connection counts once a kind).
+    /// Current watches. A connection's watch on a path counts once for each kind of watch.
     pub watches: Gauge,
-    /// New sessions asked for.
+    /// Requests for new sessions.
     pub connection_requests: Counter,
-    /// Sessions that came back on a new connection.
+    /// Sessions resumed on a new connection.
     pub session_renewals: Counter,
     /// Connections refused because of a limit.
     pub connections_rejected: Counter,
     /// Connections that the server closed (bad input, expired, slow reader, limits).
     pub connections_dropped: Counter,
-    /// Connections closed because no session was asked for in time.
+    /// Connections closed because they did not request a session in time.
     pub sessionless_expired: Counter,
     /// Requests above `jute.maxbuffer`, and large ones above `largeRequestMaxBytes`.
     pub large_requests_rejected: Counter,
@@ -155,11 +152,10 @@ pub struct CoreCounters {
     pub stale_requests_dropped: Counter,
     /// Client TLS handshakes in progress.
     pub tls_handshakes: Gauge,
-    /// Handshakes that were not ZooKeeper's, and those of TLS that failed.
+    /// Connections that did not begin with ZooKeeper's handshake, and failed TLS handshakes.
     pub unsuccessful_handshakes: Counter,
-    /// Authentications that failed.
     pub auth_failed: Counter,
-    /// Clients that named this ensemble (A11).
+    /// Clients that sent this ensemble's name (A11).
     pub ensemble_names_right: Counter,
     /// Clients that were disconnected for sending another ensemble's name.
     pub ensemble_names_wrong: Counter,
@@ -167,19 +163,19 @@ pub struct CoreCounters {
     pub ensemble_names_skipped: Counter,
     /// Watch events delivered, by kind.
     pub watches_fired: WatchesFired,
-    /// From frame read to reply written.
+    /// From reading a request to writing its reply.
     pub latencies: OperationLatencies,
-    /// Picks the requests for `picked`.
+    /// Chooses the requests for `picked`.
     pub request_picker: Picker,
-    /// Some requests, for the busiest paths and sessions.
+    /// A sample of requests, from which the busiest paths and sessions are estimated.
     pub picked: PickedRequests,
-    /// Picks the writes for `stages`.
+    /// Chooses the writes for `stages`.
     pub write_picker: Picker,
     /// The stage latencies of sampled writes, in the order of [`STAGES`], in milliseconds.
     pub stages: [Histogram; STAGES.len()],
     /// Sizes of replies.
     pub response_bytes: SizeGauge,
-    /// Reads and writes by the first name of their paths.
+    /// Reads and writes by the first component of their paths.
     pub namespaces: NamespaceCounters,
     /// Long lists of children that were answered from the core's cache.
     pub list_cache_hits: Counter,
@@ -199,16 +195,12 @@ pub struct CoreCounters {
     pub limited: LimitedClients,
 }
 
-/// Watch events by what happened.
+/// Watch events by type: NodeCreated, NodeDeleted, NodeDataChanged and NodeChildrenChanged.
 #[derive(Debug, Default)]
 pub struct WatchesFired {
-    /// NodeCreated.
     pub created: Counter,
-    /// NodeDeleted.
     pub deleted: Counter,
-    /// NodeDataChanged.
     pub changed: Counter,
-    /// NodeChildrenChanged.
     pub children: Counter,
 }
 
@@ -217,11 +209,10 @@ pub struct WatchesFired {
 pub struct BackupCounters {
     /// Snapshots that could not be written.
     pub snapshot_errors: Counter,
-    /// Snapshots refused because there was one just before.
+    /// Snapshots refused by the rate limit.
     pub snapshots_limited: Counter,
-    /// Restores that failed.
     pub restore_errors: Counter,
-    /// Restores refused because there was one just before.
+    /// Restores refused by the rate limit.
     pub restores_limited: Counter,
 }
 
@@ -236,40 +227,36 @@ pub struct MemoryCounters {
     pub refusals: Counter,
 }
 
-/// The numbers of the pipeline core.
+/// The counters of the pipeline.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct PipelineCounters {
     pub readiness: super::readiness::ReadinessReport,
     /// The CPU time of the longest turn since `srst`, milliseconds.
     pub turn_max_ms: AtomicU64,
-    /// The pipeline's current activity.
     pub activity: Activity,
     /// The last transaction applied, as the bits of its zxid.
     pub last_applied: Gauge,
-    /// Znodes in the tree.
     pub znodes: Gauge,
-    /// Ephemeral znodes in the tree.
     pub ephemerals: Gauge,
     /// TTL nodes created and deleted.
     pub ttl_changes: [Gauge; 2],
     /// Bytes of paths and data, roughly.
     pub data_bytes: Gauge,
-    /// Sessions in the tree.
+    /// Global sessions.
     pub sessions: Gauge,
     /// Sessions that only this server knows (row S15).
     pub local_sessions: Gauge,
     /// 1 while the disk has no room for the next log segment and writes are refused, else 0.
     pub log_space_low: Gauge,
-    /// 1 from when this member has met a leader that lacks its committed writes until it serves again, else 0.
+    /// 1 from when this member finds that a leader lacks its committed writes until it serves again, else 0.
     pub diverged: Gauge,
     /// Writes and new sessions refused for lack of disk space for the log.
     pub refused_for_space: Counter,
-    /// How often this server gave its leadership up because of its disk (ZOOKEEPER-2247).
+    /// How often this server resigned as leader because of its disk (ZOOKEEPER-2247).
     pub leaderships_given_up: Counter,
     /// For how long requests have waited because writes were paused, milliseconds.
     pub write_pauses: ReasonCounters,
-    /// How close the server is to its memory limit.
     pub memory: MemoryCounters,
     /// The largest data, list of children and sequence counter.
     pub extremes: [Gauge; 3],
@@ -277,11 +264,10 @@ pub struct PipelineCounters {
     pub frame_bytes_limit: Gauge,
     /// When a backup was last current, in seconds since 1970. The AdminServer writes it.
     pub last_backup_seconds: Gauge,
-    /// Requests refused because of a hard quota, by the first name of its path (T42).
+    /// Requests refused because of a hard quota, by the first component of the quota's path (T42).
     pub quota_refusals: NamedCounters,
     /// The clients whose ephemerals were refused.
     pub limited: LimitedClients,
-    /// Sessions that ran out of time.
     pub sessions_expired: Counter,
     /// Transactions and snapshots whose digest was not the tree's (P34).
     pub digest_mismatches: Counter,
@@ -299,15 +285,14 @@ pub struct PipelineCounters {
     pub learner_proposals: Counter,
     /// Transactions that a leader committed to this server as a learner.
     pub learner_commits: Counter,
-    /// Flushes of the log: how long each took.
+    /// The duration of each flush of the log.
     pub flush_latency: Histogram,
     /// Flushes that took longer than `fsync.warningthresholdms`.
     pub flushes_slow: Counter,
-    /// Records a flush made durable: one entry each.
+    /// The number of records in each flush.
     pub flush_records: Histogram,
-    /// Snapshots written: how long each took.
+    /// The duration of each snapshot.
     pub snapshot_latency: Histogram,
-    /// Snapshots that failed.
     pub snapshot_errors: Counter,
     /// Sizes of transactions, in bytes.
     pub record_bytes: SizeGauge,
@@ -324,15 +309,6 @@ pub struct PipelineCounters {
 }
 
 impl PipelineCounters {
-    /// The names of [`latencies`](Self::latencies) in `mntr`.
-    pub(crate) const LATENCIES: [&'static str; 5] = [
-        "propagation_latency",
-        "quorum_ack_latency",
-        "proposal_latency",
-        "proposal_ack_creation_latency",
-        "commit_propagation_latency",
-    ];
-
     /// The latencies measured from the time in a transaction's header, in milliseconds.
     pub(crate) const fn latencies(&self) -> [&Histogram; 5] {
         [

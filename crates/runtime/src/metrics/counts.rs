@@ -1,4 +1,5 @@
-//! The metrics that are plain counts, a row each: the name in `mntr` and Prometheus, the counter, and the meaning.
+//! The table of the metrics that are plain counts: the name in `mntr` and Prometheus, the counter, and the
+//! meaning.
 
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters};
 use CountedBy::{Cores, Server};

@@ -1,6 +1,6 @@
-//! Facts about this process and its machine, read from /proc when somebody asks (`envi`, `mntr`, `conf`).
+//! Facts about this process and its machine, read from /proc for each `envi`, `mntr` or `conf`.
 //!
-//! Each call opens a few files of /proc or one directory: tens of microseconds, nothing that waits for a disk.
+//! Each call opens a few files of /proc or one directory. That takes tens of microseconds, and no disk I/O.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::path::Path;
 use zkfast_config::version;
 use zkfast_procfs::{Fields, ProcessStat};
 
-/// Java's word for a property that has no value (its own `java.compiler` shows it).
+/// Java's value for a property that is not set, as in its own `java.compiler`.
 const NOT_APPLICABLE: &str = "<NA>";
 
 /// The lines of `envi` after its title, in Apache's order (row O80). kazoo reads `zookeeper.version` here.
@@ -51,8 +51,8 @@ pub fn kernel(name: &str) -> String {
     zkfast_procfs::sysctl(&format!("kernel/{name}")).unwrap_or_default()
 }
 
-/// The name of the account that runs the server: `USER`, or else from /etc/passwd, as services and containers often lack it.
-/// `?`, as in Java, for a user without a name.
+/// The name of the account that runs the server. It is `$USER`, which services and containers often lack, or
+/// else the entry in /etc/passwd, or else `?` as in Java.
 pub fn user_name() -> String {
     let user = rustix::process::geteuid().as_raw();
     let accounts = || fs::read_to_string("/etc/passwd").unwrap_or_default();
@@ -68,7 +68,7 @@ fn name_of(user: u32, accounts: &str) -> Option<&str> {
     })
 }
 
-/// Open file descriptors of this process. Since Linux 6.2 the size of the directory says it; before, they are counted.
+/// The number of open file descriptors. Since Linux 6.2 it is the size of the directory.
 pub fn open_files() -> u64 {
     match fs::metadata("/proc/self/fd").map(|directory| directory.len()) {
         Ok(count) if count > 0 => count,
@@ -81,7 +81,7 @@ pub(crate) fn resident_bytes() -> u64 {
     Fields::read("/proc/self/status").unwrap_or_default().bytes("VmRSS").unwrap_or(0)
 }
 
-/// Name and CPU time in milliseconds of each thread but the first, which bears the name of the program.
+/// The name and CPU time in milliseconds of each thread except the main one, which has the program's name.
 pub(crate) fn thread_cpu_ms() -> Vec<(String, u64)> {
     let threads = ProcessStat::of_threads("/proc/self");
     let others = threads.iter().filter(|thread| thread.id != std::process::id());
@@ -100,8 +100,8 @@ pub fn directory_bytes(dir: &Path) -> u64 {
     entries
         .flatten()
         .map(|entry| match entry.metadata() {
-            Ok(facts) if facts.is_dir() => directory_bytes(&entry.path()),
-            Ok(facts) => facts.len(),
+            Ok(metadata) if metadata.is_dir() => directory_bytes(&entry.path()),
+            Ok(metadata) => metadata.len(),
             Err(_) => 0,
         })
         .sum()
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_s_bytes_are_those_of_its_files() {
+    fn directory_bytes_sums_the_lengths_of_all_files() {
         let dir = tempfile::tempdir().expect("temporary directory");
         fs::create_dir(dir.path().join("version-2")).expect("directory");
         fs::write(dir.path().join("version-2/log.1"), [0; 700]).expect("file");

@@ -1,4 +1,5 @@
-//! Ensemble events seen by this member: elections, and members that joined or left. Pure: time is given.
+//! The console's list of ensemble events, as this member sees them: elections, and members that joined or
+//! left. The caller supplies the time.
 
 use super::snapshot::{Mode, QuorumStatus, server_state};
 use std::{
@@ -7,10 +8,9 @@ use std::{
 };
 use zkfast_wire::ServerId;
 
-/// Events that are kept.
 const EVENTS_MAX: usize = 50;
 
-/// The end of a leader's link and its vote in a handover arrive within this time, in either order.
+/// In a handover, the leader closes its link and sends a vote. Both arrive within this time, in either order.
 const HANDOVER_WINDOW: Duration = Duration::from_secs(2);
 
 /// One line of the console's list.
@@ -21,8 +21,8 @@ pub struct EnsembleEvent {
     pub is_bad: bool,
 }
 
-/// The last events, and what is needed to notice the next.
-#[derive(Debug)]
+/// The most recent events, and the state against which the next change is detected.
+#[derive(Debug, Default)]
 pub struct EnsembleEvents {
     own: ServerId,
     /// Oldest first.
@@ -36,7 +36,7 @@ pub struct EnsembleEvents {
     /// A quorum has deposed the last leader, which then votes as in a handover.
     is_deposed: bool,
     leader_changes: u64,
-    /// The learners of this server at the last look, while it leads.
+    /// While this server leads: its learners at the last call of `note_role`.
     learners: Vec<ServerId>,
     /// Whether each other member was in the ensemble when that was last known.
     is_present: BTreeMap<ServerId, bool>,
@@ -44,21 +44,12 @@ pub struct EnsembleEvents {
 
 impl EnsembleEvents {
     pub(super) fn new(own: ServerId, started: Instant) -> Self {
-        Self {
-            own,
-            events: [EnsembleEvent { at: started, text: "This server started".to_owned(), is_bad: false }]
-                .into(),
-            leadership: None,
-            looking_since: Some(started),
-            handed_over: None,
-            is_deposed: false,
-            leader_changes: 0,
-            learners: Vec::new(),
-            is_present: BTreeMap::new(),
-        }
+        let mut events = Self { own, looking_since: Some(started), ..Self::default() };
+        events.push(started, "This server started".to_owned(), false);
+        events
     }
 
-    /// Compares the role of this member with the one before.
+    /// Records the events that follow from a change of this member's role or learners.
     pub(super) fn note_role(&mut self, now: Instant, mode: Mode, quorum: &QuorumStatus) {
         let is_established = !["looking", "read-only"].contains(&server_state(mode, Some(quorum)));
         let Some(leader) = quorum.led_by.filter(|_| is_established) else { return self.lose_leader(now) };
@@ -102,7 +93,7 @@ impl EnsembleEvents {
         }
     }
 
-    /// `server` lets another server lead. If it was the leader, its loss is planned.
+    /// Records that `server` hands over. If it was the leader, its loss is not shown as a failure.
     pub fn note_handover(&mut self, now: Instant, server: ServerId) {
         if !self.is_deposed && self.leadership.is_some_and(|(leader, _)| leader == server) {
             self.handed_over = Some(now);
@@ -110,6 +101,7 @@ impl EnsembleEvents {
         }
     }
 
+    /// Records that a quorum has deposed the leader.
     pub const fn note_deposition(&mut self) {
         (self.handed_over, self.is_deposed) = (None, true);
     }
@@ -132,7 +124,7 @@ impl EnsembleEvents {
         }
     }
 
-    /// Another member is not in the ensemble; `how` completes the sentence.
+    /// Marks another member as absent. If that is new, records the event "Server N `how`".
     pub fn note_absent(&mut self, now: Instant, server: ServerId, how: &str) {
         if self.is_present.insert(server, false) != Some(false) {
             self.push(now, format!("Server {server} {how}"), true);
@@ -146,12 +138,12 @@ impl EnsembleEvents {
         self.events.push_back(EnsembleEvent { at, text, is_bad });
     }
 
-    /// The leader that this member is with, which may be itself.
+    /// This member's current leader, which may be itself.
     pub fn leader(&self) -> Option<ServerId> {
         self.leadership.filter(|_| self.looking_since.is_none()).map(|(leader, _)| leader)
     }
 
-    /// New epochs that this member has joined, after its first.
+    /// The number of epochs that this member has joined after its first.
     pub(crate) fn leader_changes(&self) -> u64 {
         self.leader_changes
     }

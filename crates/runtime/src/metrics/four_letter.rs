@@ -1,21 +1,21 @@
 //! The four-letter commands: their names, the data that they need, and their side effects (rows O43, O72-O87).
 //!
-//! The connection that reads the word calls [`Word::parse`], checks the whitelist, fetches the data given by
-//! [`Word::needs`], performs [`Word::act`], writes the text that `zkfast-admin` renders, and closes. It must
-//! also answer a client that has already closed its sending side (`nc`, row O124).
+//! A *word* is the name of such a command. The connection that reads it calls [`Word::parse`], checks the
+//! whitelist, fetches the data given by [`Word::needs`], performs [`Word::act`], writes the text that
+//! `zkfast-admin` renders, and closes. It must also answer a client that has already closed its sending side
+//! (`nc`, row O124).
 
 use zkfast_wire::OpCode;
 
 macro_rules! words {
     ($($(#[$doc:meta])* $word:ident = $text:literal, $needs:ident;)*) => {
-        /// A word that we answer.
+        /// A four-letter command that this server answers.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Word {
             $($(#[$doc])* $word,)*
         }
 
         impl Word {
-            /// Every word.
             pub const ALL: &'static [Self] = &[$(Self::$word,)*];
 
             /// The word as sent.
@@ -38,7 +38,7 @@ macro_rules! words {
 /// Lists that the status snapshot must hold for a word.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Needs {
-    /// None.
+    /// Only the counters, and no list.
     Numbers,
     /// `connections` of every core.
     Connections,
@@ -53,13 +53,12 @@ pub enum Needs {
 /// The side effect of a four-letter word.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Act {
-    /// Nothing.
     None,
-    /// [`super::MetricsRegistry::reset`].
+    /// Calls [`super::MetricsRegistry::reset`].
     ResetServer,
-    /// Every core starts the counts of its connections again.
+    /// Every core resets the statistics of its connections.
     ResetConnections,
-    /// [`super::MetricsRegistry::set_trace_mask`], with the eight bytes after the word.
+    /// Calls [`super::MetricsRegistry::set_trace_mask`] with the eight bytes after the word.
     SetTraceMask,
 }
 
@@ -74,7 +73,7 @@ words! {
     Conf = "conf", Numbers;
     /// Every metric.
     Mntr = "mntr", Numbers;
-    /// Does it take writes?
+    /// Whether the server is read-only.
     Isro = "isro", Numbers;
     /// Version and machine.
     Envi = "envi", Numbers;
@@ -82,9 +81,9 @@ words! {
     Dirs = "dirs", Numbers;
     /// Every connection in full.
     Cons = "cons", Connections;
-    /// Start the counts of all connections again.
+    /// Resets the statistics of all connections.
     Crst = "crst", Numbers;
-    /// Start the counts of the server again.
+    /// Resets the statistics of the server.
     Srst = "srst", Numbers;
     /// Watches, counted.
     Wchs = "wchs", Watches;
@@ -115,8 +114,7 @@ impl Word {
         Self::ALL.iter().copied().find(|word| word.text().as_bytes() == bytes)
     }
 
-    /// The side effect of a four-letter word. Only for a word that the whitelist allows, on a server that
-    /// serves.
+    /// Perform this side effect only if the whitelist allows the word and the server is serving.
     pub const fn act(self) -> Act {
         match self {
             Self::Srst => Act::ResetServer,
@@ -132,7 +130,7 @@ impl Word {
     }
 }
 
-/// Four letters (or six) for an operation, as the `lop` of `cons` (`FinalRequestProcessor`).
+/// The abbreviation of an operation in the field `lop` of `cons` (`FinalRequestProcessor`).
 pub const fn operation_name(op: OpCode) -> &'static str {
     match op {
         OpCode::Ping => "PING",

@@ -1,8 +1,8 @@
 //! A histogram of durations (in nanoseconds) or sizes that one core fills while any other may read it.
 //!
-//! Eight buckets for each power of two, so a reported value is at most 12.5 % above the measured one; 312 buckets reach
-//! from 1 ns to 36 minutes. hdrhistogram would be finer, but it cannot be read while it is written. Recording is a few
-//! plain loads and stores (Relaxed), no atomic read-modify-write.
+//! Each power of two has 8 buckets, so a reported value is at most 12.5 % above the measured one. 312 buckets
+//! cover 1 ns to 36 minutes. hdrhistogram would be finer, but it cannot be read while it is written.
+//! Recording takes a few Relaxed loads and stores, and no atomic read-modify-write.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -31,7 +31,7 @@ const fn bucket_end(bucket: usize) -> u64 {
     ((mantissa as u64 + 1) << exponent) - 1
 }
 
-/// Filled by exactly one thread, read by any.
+/// Only its owning thread may record values. Any thread may read it.
 #[derive(Debug)]
 pub struct Histogram {
     counts: [AtomicU64; BUCKETS],
@@ -52,13 +52,11 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts one value. Only the owning thread may call this.
     #[inline]
     pub fn record(&self, value: u64) {
         self.record_many(value, 1);
     }
 
-    /// Counts one value so many times. Only the owning thread may call this.
     #[inline]
     pub fn record_many(&self, value: u64, times: u64) {
         let value = if value > VALUE_MAX { VALUE_MAX } else { value };
@@ -84,8 +82,8 @@ impl Histogram {
         }
     }
 
-    /// Forgets least and greatest, from any thread. A record made at the same instant may be forgotten with them;
-    /// counts cannot be reset like this, readers subtract an older reading instead ([`Reading::since`]).
+    /// Resets the minimum and maximum, from any thread. A concurrent value may be lost from them. The counts
+    /// cannot be reset in this way, so readers subtract an older reading instead ([`Reading::since`]).
     pub(crate) fn reset_extremes(&self) {
         self.min.store(u64::MAX, Relaxed);
         self.max.store(0, Relaxed);
@@ -95,7 +93,7 @@ impl Histogram {
 /// A snapshot of a histogram: a plain value that can be added up over cores and subtracted over time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// Through the last bucket that was used: most histograms are empty or nearly, and each answer reads dozens.
+    /// Ends at the last bucket in use, because most histograms are nearly empty and each `mntr` reads dozens.
     counts: Vec<u64>,
     sum: u64,
     min: u64,
@@ -129,24 +127,22 @@ impl Reading {
         Self { counts, sum: self.sum.wrapping_sub(earlier.sum), ..*self }
     }
 
-    /// Values counted.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// For each of the `exponents`: the greatest value below that power of two, and how many did not exceed it. No bucket reaches
-    /// across a power of two, so this is exact.
+    /// For each exponent: the bound 2^exponent - 1, and the number of values up to that bound. The numbers
+    /// are exact, because no bucket spans a power of two.
     pub fn cumulative(&self, exponents: std::ops::RangeInclusive<u32>) -> impl Iterator<Item = (u64, u64)> {
         let bounds = exponents.map(|exponent| ((1 << exponent) - 1).min(VALUE_MAX));
         bounds.map(|bound| (bound, self.counts.iter().take(bucket_of(bound) + 1).sum()))
     }
 
-    /// Sum of all values.
     pub fn sum(&self) -> u64 {
         if self.count() == 0 { 0 } else { self.sum }
     }
 
-    /// Mean, 0 if there is none.
+    /// 0 without values.
     pub fn mean(&self) -> f64 {
         match self.count() {
             0 => 0.0,
@@ -154,18 +150,18 @@ impl Reading {
         }
     }
 
-    /// The least, 0 if there is none.
+    /// 0 without values.
     pub fn min(&self) -> u64 {
         if self.min == u64::MAX || self.count() == 0 { 0 } else { self.min }
     }
 
-    /// The greatest, 0 if there is none.
+    /// 0 without values.
     pub fn max(&self) -> u64 {
         if self.count() == 0 { 0 } else { self.max }
     }
 
-    /// The value that a fraction of all do not exceed: 0.99 gives p99. At most 12.5 % above the true value and
-    /// never above the greatest; 0 if there is none.
+    /// The value that `fraction` of all values do not exceed: 0.99 gives p99. It is at most 12.5 % too high,
+    /// never above the maximum, and 0 without values.
     pub fn quantile(&self, fraction: f64) -> u64 {
         let count = self.count();
         if count == 0 {

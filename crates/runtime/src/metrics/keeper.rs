@@ -4,14 +4,15 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use zkfast_config::Config;
 use zkfast_wire::keeper::Features;
 
-/// Keeper's API version, which stands for flags 0 and 1.
+/// The API version that Keeper's clients read. Version 2 implies the feature flags 0 and 1.
 pub const API_VERSION: &str = "2";
 
 /// Written by the pipeline when a role begins, and read by the client cores.
 #[derive(Debug)]
 pub struct KeeperOffer {
-    /// `None` with `keeperExtensions=false`.
+    /// The features that do not depend on the leader. `None` with `keeperExtensions=false`.
     with_any_leader: Option<Features>,
+    /// Whether the current leader supports Keeper's write operations.
     has_writes: AtomicBool,
     /// `keeperAvailabilityZone`.
     pub availability_zone: Option<String>,
@@ -32,7 +33,6 @@ impl KeeperOffer {
         self.with_any_leader.is_some()
     }
 
-    /// Records whether the leader of the new role knows Keeper's writes.
     pub fn set_writes(&self, has_writes: bool) {
         self.has_writes.store(has_writes, Relaxed);
     }

@@ -1,6 +1,7 @@
-//! Counts how often each client was limited.
+//! Counts how often a limit has delayed, refused or disconnected each client, and names clients in metrics
+//! and logs.
 //!
-//! Clients choose their names, so each thread keeps only the [`SERIES_MAX`] counters that it used last.
+//! Clients choose their names, so each thread keeps only the `SERIES_MAX` counters that it used last.
 
 use super::mutex::locked;
 use std::{
@@ -24,10 +25,10 @@ pub enum Limited {
     Disconnected,
 }
 
-/// A kind of limiting and a client's name.
+/// The labels of one counter: the kind of limit, and the client's name.
 pub type LimitedSeries = (Limited, String);
 
-/// The identity that stands for a client: its certificate or SASL name, else its first password, else its address.
+/// The identity that names a client: its certificate or SASL name, else its first digest, else its address.
 pub fn client_of<'a, 'i>(identities: &'a [Id<'i>]) -> Option<&'a Id<'i>> {
     ["x509", "sasl", "digest", local_login::SCHEME, "ip"]
         .iter()
@@ -42,8 +43,9 @@ pub(crate) fn client_name(identities: &[Id<'_>]) -> String {
     scheme.chars().chain([':']).chain(user.chars().take(NAME_CHARS_MAX).map(printable)).collect()
 }
 
-/// The names of the client that made a change: its SASL login, its first password and its certificate, else its address. One name
-/// would not do: many users can share a certificate, and anybody can claim a digest user's name.
+/// The names of the client that made a change: its SASL login, its first digest and its certificate, else its
+/// address. One name is not enough: users can share a certificate, and anybody can claim a digest user's
+/// name.
 pub fn author_names(identities: &[Id<'_>]) -> String {
     let logins = ["sasl", "digest", local_login::SCHEME, "x509"]
         .map(|scheme| identities.iter().find(|id| id.scheme == scheme));
@@ -59,10 +61,11 @@ impl LimitedClients {
     /// Adds `count` for the client with these identities. Returns its name.
     pub fn add(&self, how: Limited, identities: &[Id<'_>], count: u64) -> String {
         let series = (how, client_name(identities));
-        let mut all = locked(&self.0);
-        let before = all.iter().position(|(known, _)| *known == series).and_then(|at| all.remove(at));
-        all.truncate(SERIES_MAX - 1);
-        all.push_front((series.clone(), before.map_or(0, |(_, count)| count) + count));
+        let mut counters = locked(&self.0);
+        let before =
+            counters.iter().position(|(known, _)| *known == series).and_then(|at| counters.remove(at));
+        counters.truncate(SERIES_MAX - 1);
+        counters.push_front((series.clone(), before.map_or(0, |(_, count)| count) + count));
         series.1
     }
 
@@ -85,7 +88,7 @@ mod tests {
         assert_eq!(names, ["ip:::1", "digest:a_b_", "x509:CN=c,_O=d"]);
     }
 
-    /// Danger: a client with many names makes as many series, or hides a client that is limited all the time.
+    /// Danger: a client with many names creates as many series, or displaces a client that is always limited.
     #[test]
     fn only_recently_limited_clients_are_kept() {
         let (limited, mut totals) = (LimitedClients::default(), BTreeMap::new());

@@ -6,34 +6,31 @@ use zkfast_wire::ServerId;
 /// The traffic of one connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Traffic {
-    /// Packets, or messages, received.
     pub packets_received: u64,
-    /// Packets, or messages, handed to the queue.
+    /// Packets, or election messages, added to the send queue.
     pub packets_sent: u64,
-    /// Bytes received, those of a snapshot not counted.
+    /// Without the bytes of snapshots.
     pub bytes_received: u64,
     /// Bytes written to the socket.
     pub bytes_sent: u64,
 }
 
-/// One learner connection.
+/// One connection between a leader and a learner.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LinkMetrics {
-    /// Its number.
+    /// The connection's number on this server.
     pub link: u64,
     /// The peer's server id, if it has sent one.
     pub server: Option<ServerId>,
-    /// Where the other end is.
+    /// The peer's address.
     pub address: SocketAddr,
-    /// Whether the other end is the leader that this server dialled.
+    /// Whether the peer is the leader, to which this server has connected.
     pub is_leader: bool,
-    /// Milliseconds since it came up.
+    /// Milliseconds since the connection was established.
     pub up_ms: u64,
-    /// The connection's traffic.
     pub traffic: Traffic,
     /// Packets that wait to be written (`learner_handler_qp_size`).
     pub queued_packets: u64,
-    /// Bytes that wait to be written.
     pub queued_bytes: u64,
     /// Whether history or a snapshot is being sent.
     pub is_transferring: bool,
@@ -42,15 +39,14 @@ pub struct LinkMetrics {
 /// The election connection with one server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerMetrics {
-    /// The server id.
     pub server: ServerId,
-    /// Where it is connected.
+    /// The peer's address, while it is connected.
     pub address: Option<SocketAddr>,
-    /// Milliseconds since the connection came up; `None` if it is down.
+    /// Milliseconds since the connection was established; `None` if it is down.
     pub up_ms: Option<u64>,
-    /// How often it came up.
+    /// How often a connection was established.
     pub connects: u64,
-    /// The traffic of all its connections.
+    /// The sum over all its connections.
     pub traffic: Traffic,
     /// Why the server is unreachable, if a connection attempt failed.
     pub trouble: Option<String>,
@@ -59,15 +55,15 @@ pub struct PeerMetrics {
 /// Connections closed by this server, by reason, since start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LinkTroubles {
-    /// Learners that let their queue overflow.
+    /// Learners whose send queue overflowed.
     pub overflows: u64,
     /// Malformed or oversized packets, messages or greetings.
     pub garbage: u64,
-    /// Callers refused because there were too many.
+    /// Incoming connections refused because there were too many.
     pub refused: u64,
     /// Incoming election connections that did not send their server id in time.
     pub silent: u64,
-    /// History or snapshots that could not be read, here or there.
+    /// Transfers of history or snapshots that the sender or the receiver could not read.
     pub failed_transfers: u64,
 }
 
@@ -78,6 +74,5 @@ pub struct LinksMetrics {
     pub links: Vec<LinkMetrics>,
     /// Election connections, by server.
     pub peers: Vec<PeerMetrics>,
-    /// The link errors.
     pub troubles: LinkTroubles,
 }

@@ -8,7 +8,8 @@ use crate::memory::{Mark, facts::SharedFacts};
 pub struct MemoryStatus {
     /// The limit of the process; 0 if there is none.
     pub limit_bytes: u64,
-    /// Its memory without mapped files, plus a reserve for deleting all ephemerals; 0 if there is no limit.
+    /// The memory of the process without mapped files, plus a reserve for deleting all ephemerals; 0 without
+    /// a limit.
     pub used_bytes: u64,
     /// How large the tree may grow; on a leader, by the largest limit that a quorum has. 0 if there is no
     /// limit.
@@ -30,7 +31,7 @@ impl MemoryStatus {
         }
     }
 
-    /// Whether the tree has reached four fifths of its limit, or the process three quarters of its own.
+    /// Whether the tree has reached 80 % of its limit, or the process 75 % of its own.
     pub const fn is_near_limit(&self) -> bool {
         self.tree_limit_bytes > 0 && self.tree_bytes > self.tree_limit_bytes / 5 * 4
             || self.limit_bytes > 0 && self.used_bytes > Mark::Return.of(self.limit_bytes)

@@ -1,7 +1,7 @@
 //! The server's metrics. `zkfast-admin` renders them.
 //!
-//! The [`counters`] are written by the core that owns them, and read by any thread. A [`snapshot`] is a plain
-//! value that is put together from them on request.
+//! The [`counters`] are written by the core that owns them, and read by any thread. A status [`snapshot`] is
+//! a plain value that is assembled from them for each request.
 
 pub mod activity;
 mod atomics;

@@ -1,10 +1,11 @@
-//! Reads and writes by namespace, the first name of a path: Apache's `read_per_namespace` and `write_per_namespace`.
+//! Counts reads and writes by *namespace*, the first component of a path: Apache's `read_per_namespace` and
+//! `write_per_namespace`.
 //!
-//! Clients choose the names, so only the first [`NAMES_MAX`] that are used get counters of their own. All cores share the table of
-//! names, which only grows; each core has its own counters.
+//! Clients choose the names, so only the first [`NAMES_MAX`] names in use get their own counters. All cores
+//! share the table of names, which only grows. Each core has its own counters.
 //!
-//! Finding a name would add a tenth to a plain read. So a core counts [`EXACT_PER_SECOND`] requests one by one, and estimates the
-//! rest of that second from a sample.
+//! Looking up a name would add 10 % to a plain read. So a core counts [`EXACT_PER_SECOND`] requests exactly,
+//! and estimates the rest of that second from a sample.
 
 use super::{
     atomics::{Counter, Gauge},
@@ -19,21 +20,21 @@ use std::{
     time::Instant,
 };
 
-/// Namespaces that are counted apart. Each is four series for Prometheus.
+/// The most namespaces with their own counters. Each adds four series to Prometheus.
 const NAMES_MAX: usize = 64;
-/// The longest name that is counted apart, in bytes.
+/// A longer name is counted under [`OTHER`].
 const NAME_BYTES_MAX: usize = 100;
-/// The name under which all others are counted.
+/// The name under which all other namespaces are counted.
 const OTHER: &str = "_other";
 /// Enough slots to keep probe sequences short. The slot of [`OTHER`] follows them.
 const SLOTS: usize = 2 * NAMES_MAX;
 /// Counting these takes a core about 0.1 ms.
 const EXACT_PER_SECOND: u64 = 2000;
 
-/// How many requests there were, and their bytes.
+/// The number of requests, and their bytes.
 pub(super) type NamespaceTraffic = [u64; 2];
 
-/// The names, by open addressing.
+/// A hash table of the names, with open addressing.
 #[derive(Debug)]
 struct NamespaceTable {
     slots: [OnceLock<Box<[u8]>>; SLOTS],
@@ -41,22 +42,20 @@ struct NamespaceTable {
 }
 
 impl NamespaceTable {
-    /// The slot of `name`. A new name is assigned one unless the limit on names is reached.
+    /// The slot of `name`. A new name gets a free slot, or that of [`OTHER`] once the table has
+    /// [`NAMES_MAX`].
     fn slot(&self, name: &[u8]) -> usize {
         let mut slot = name.iter().fold(0, |hash, byte| (hash * 31 + usize::from(*byte)) % SLOTS);
         loop {
             match self.slots[slot].get() {
                 Some(known) if **known == *name => return slot,
                 Some(_) => slot = (slot + 1) % SLOTS,
-                None if self
-                    .count
-                    .try_update(Relaxed, Relaxed, |count| (count < NAMES_MAX).then_some(count + 1))
-                    .is_err() =>
-                {
-                    return SLOTS;
-                }
                 None => {
-                    // Another core may have been faster.
+                    let one_more = |count| (count < NAMES_MAX).then_some(count + 1);
+                    if self.count.try_update(Relaxed, Relaxed, one_more).is_err() {
+                        return SLOTS;
+                    }
+                    // Another core may have filled the slot meanwhile.
                     if self.slots[slot].set(name.into()).is_err() {
                         self.count.fetch_sub(1, Relaxed);
                     }
@@ -66,10 +65,10 @@ impl NamespaceTable {
     }
 }
 
-/// The counters of one core.
+/// The counters of one core. Only that core may call `weight`, `note_read` and `note_write`.
 #[derive(Debug)]
 pub struct NamespaceCounters {
-    /// Requests that are still counted one by one.
+    /// How many more requests are counted exactly in this second.
     exact_left: Gauge,
     picker: Picker,
     /// When `exact_left` was last filled, in milliseconds after `started`.
@@ -83,12 +82,12 @@ pub struct NamespaceCounters {
 impl Default for NamespaceCounters {
     fn default() -> Self {
         let slots = [const { OnceLock::new() }; SLOTS];
-        Self::of(Arc::new(NamespaceTable { slots, count: AtomicUsize::new(0) }))
+        Self::with_names(Arc::new(NamespaceTable { slots, count: AtomicUsize::new(0) }))
     }
 }
 
 impl NamespaceCounters {
-    fn of(names: Arc<NamespaceTable>) -> Self {
+    fn with_names(names: Arc<NamespaceTable>) -> Self {
         let (exact_left, picker, filled_ms) = <(Gauge, Picker, Gauge)>::default();
         exact_left.set(EXACT_PER_SECOND);
         let counts = std::array::from_fn(|_| Default::default());
@@ -97,10 +96,10 @@ impl NamespaceCounters {
 
     /// Counters for another core, with the same names.
     pub(super) fn sibling(&self) -> Self {
-        Self::of(Arc::clone(&self.names))
+        Self::with_names(Arc::clone(&self.names))
     }
 
-    /// For how many requests the next one counts; `None` if it is not counted. Only the owning thread may call this.
+    /// The number of requests that the next request represents, or `None` if it is not to be counted.
     #[inline]
     pub fn weight(&self) -> Option<u64> {
         (self.exact_left.get() > 0 || self.picker.picks())
@@ -119,31 +118,32 @@ impl NamespaceCounters {
         if left > 0 { 1 } else { ONE_IN.into() }
     }
 
-    /// Counts `weight` reads of the node at `path`, which exists. Only the owning thread may call this.
+    /// Counts `weight` reads of the existing node at `path`.
     pub fn note_read(&self, path: &[u8], bytes: usize, weight: u64) {
         self.note(0, path, bytes, weight);
     }
 
-    /// Counts `weight` changes of the node at `path`. Only the owning thread may call this.
+    /// Counts `weight` changes of the node at `path`.
     pub fn note_write(&self, path: &[u8], bytes: usize, weight: u64) {
         self.note(1, path, bytes, weight);
     }
 
-    fn note(&self, side: usize, path: &[u8], bytes: usize, weight: u64) {
+    /// `direction` is 0 for a read and 1 for a write.
+    fn note(&self, direction: usize, path: &[u8], bytes: usize, weight: u64) {
         // The root is in no namespace.
         let Some(name) = path.split(|byte| *byte == b'/').nth(1).filter(|name| !name.is_empty()) else {
             return;
         };
         let slot = if name.len() <= NAME_BYTES_MAX { self.names.slot(name) } else { SLOTS };
-        let [requests, sum] = &self.counts[slot][side];
+        let [requests, sum] = &self.counts[slot][direction];
         requests.add(weight);
         sum.add(weight * bytes as u64);
     }
 
     /// Adds this core's reads and writes to `all`.
     pub(super) fn add_to(&self, all: &mut BTreeMap<String, [NamespaceTraffic; 2]>) {
-        for (slot, sides) in self.counts.iter().enumerate() {
-            if sides.iter().all(|[requests, _]| requests.get() == 0) {
+        for (slot, directions) in self.counts.iter().enumerate() {
+            if directions.iter().all(|[requests, _]| requests.get() == 0) {
                 continue;
             }
             let name = match self.names.slots.get(slot).map(OnceLock::get) {
@@ -154,7 +154,7 @@ impl NamespaceCounters {
                 None => OTHER.to_owned(),
             };
             let sums = all.entry(name).or_default().as_flattened_mut();
-            sums.iter_mut().zip(sides.as_flattened()).for_each(|(sum, counter)| *sum += counter.get());
+            sums.iter_mut().zip(directions.as_flattened()).for_each(|(sum, counter)| *sum += counter.get());
         }
     }
 }
@@ -169,7 +169,7 @@ mod tests {
         all
     }
 
-    /// Danger: names that begin alike are mixed up.
+    /// Danger: names with a common prefix are counted together.
     #[test]
     fn namespace_is_the_first_path_component() {
         let first = NamespaceCounters::default();
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(totals(&cores), expected);
     }
 
-    /// Danger: a quiet server's counts are estimates, or a busy one's are far off or cost each request.
+    /// Danger: a lightly loaded server only estimates, or a busy one is inaccurate or pays for each request.
     #[test]
     fn counts_are_exact_until_a_core_is_busy() {
         fastrand::seed(7);
@@ -203,7 +203,7 @@ mod tests {
         assert!(busy.len() < 30_000 && busy.iter().sum::<u64>().abs_diff(2_000_000) < 50_000);
     }
 
-    /// Danger: a client that creates a million nodes below the root makes as many series.
+    /// Danger: a client that creates a million nodes below the root creates as many series.
     #[test]
     fn names_are_bounded_and_nothing_is_lost() {
         let cores = [NamespaceCounters::default()];

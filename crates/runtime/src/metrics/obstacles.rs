@@ -25,7 +25,7 @@ pub enum DiskFault {
 impl DiskFault {
     const ALL: [Self; 5] = [Self::LogFull, Self::LogHangs, Self::DataHangs, Self::DataFails, Self::FilesLost];
 
-    /// Its name in the key of the metric.
+    /// The fault's name in the key of the metric.
     const fn name(self) -> &'static str {
         match self {
             Self::LogFull => "log_full",
@@ -50,7 +50,9 @@ impl DiskFault {
 /// Why this voter has left the ensemble for lack of memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemoryShortage {
+    /// The tree exceeds this member's memory limit.
     Tree,
+    /// The old versions that its running snapshot retains do not fit.
     Snapshot,
 }
 
@@ -82,7 +84,7 @@ pub struct Obstacles {
 }
 
 impl Obstacles {
-    /// Each check as `ID_CAUSE`, and whether it fails.
+    /// The name of each check, which is `SERVERID_CAUSE`, and whether the check fails.
     pub fn checks(&self, me: ServerId) -> Vec<(String, bool)> {
         let disks = DiskFault::ALL.map(|fault| (format!("{me}_{}", fault.name()), self.disk == Some(fault)));
         let memory =
@@ -92,7 +94,7 @@ impl Obstacles {
         disks.into_iter().chain(memory).chain(ports).collect()
     }
 
-    /// The checks that fail.
+    /// A description of each check that fails.
     pub(super) fn described(&self, me: ServerId) -> Vec<Obstacle> {
         let disk = self.disk.map(|fault| Obstacle::new(me, me, fault.reason()));
         let memory = self.memory.map(|cause| Obstacle::new(me, me, cause.reason()));

@@ -1,5 +1,5 @@
-//! Latencies by operation. A request is counted once, under its operation; reads and writes as a whole are added up by the
-//! reader.
+//! Request latencies by operation. Each request is counted once, under its operation. The reader adds up the
+//! totals for reads and for writes.
 
 use super::{
     atomics::Counter,
@@ -7,16 +7,16 @@ use super::{
 };
 use zkfast_wire::OpCode;
 
-/// The operations that have metrics of their own: those that a client core answers itself, then those that go through the log.
+/// The groups of operations that have their own metrics: first the reads, then the writes.
 pub const OPERATIONS: [&str; 10] =
     ["get", "exists", "children", "ping", "other_read", "create", "set", "delete", "multi", "other_write"];
 
 /// How many of [`OPERATIONS`] are reads.
 pub(crate) const READS: usize = 5;
 
-/// The place of an operation in [`OPERATIONS`].
+/// The index of the operation's group in [`OPERATIONS`].
 #[inline]
-const fn place(op: OpCode) -> u8 {
+const fn group(op: OpCode) -> u8 {
     match op {
         OpCode::GetData => 0,
         OpCode::Exists => 1,
@@ -31,7 +31,8 @@ const fn place(op: OpCode) -> u8 {
     }
 }
 
-/// Positions in [`OpCode::ALL`] by the low byte of the number: a load, and no jump that a mix of operations would mispredict.
+/// The index in [`OpCode::ALL`] for the low byte of each opcode. A table avoids a jump, which the CPU would
+/// mispredict for mixed operations.
 const POSITIONS: [u8; 256] = {
     let (mut positions, mut index) = ([0; 256], 0);
     while index < OpCode::ALL.len() {
@@ -41,23 +42,24 @@ const POSITIONS: [u8; 256] = {
     positions
 };
 
+/// The operation's index in [`OpCode::ALL`].
 #[inline]
 pub const fn position(op: OpCode) -> usize {
     POSITIONS[op as u8 as usize] as usize
 }
 
-/// From frame read to reply written, nanoseconds. Filled by one thread, read by any.
+/// Nanoseconds from reading a request to writing its reply. One thread records them, and any may read.
 #[derive(Debug, Default)]
 pub struct OperationLatencies {
     /// One for each operation code, so that `op_count_*` needs no second counter for a request.
     timed: [Histogram; OpCode::ALL.len()],
-    /// By [`place`]. Apache's `FinalRequestProcessor` leaves failed writes out of `op_count_*`.
+    /// Failed writes, by [`group`]. Apache's `FinalRequestProcessor` leaves them out of `op_count_*`.
     failed: [Histogram; OPERATIONS.len()],
+    /// Requests that are counted without a latency.
     untimed: [Counter; OpCode::ALL.len()],
 }
 
 impl OperationLatencies {
-    /// Counts one request. Only the owning thread may call this.
     #[inline]
     pub fn record(&self, op: OpCode, latency_ns: u64) {
         self.timed[position(op)].record(latency_ns);
@@ -65,7 +67,7 @@ impl OperationLatencies {
 
     #[inline]
     pub fn record_failed(&self, op: OpCode, latency_ns: u64) {
-        self.failed[usize::from(place(op))].record(latency_ns);
+        self.failed[usize::from(group(op))].record(latency_ns);
     }
 
     #[inline]
@@ -78,16 +80,15 @@ impl OperationLatencies {
         self.timed.iter().zip(&self.untimed).map(|(timed, untimed)| timed.read().count() + untimed.get())
     }
 
-    /// The numbers so far, in the order of [`OPERATIONS`].
+    /// The latencies so far, in the order of [`OPERATIONS`].
     pub fn read(&self) -> impl Iterator<Item = Reading> {
         let mut readings = self.failed.each_ref().map(Histogram::read);
         for (op, timed) in OpCode::ALL.iter().zip(&self.timed) {
-            readings[usize::from(place(*op))].add(&timed.read());
+            readings[usize::from(group(*op))].add(&timed.read());
         }
         readings.into_iter()
     }
 
-    /// See [`Histogram::reset_extremes`].
     pub(crate) fn reset_extremes(&self) {
         self.timed.iter().chain(&self.failed).for_each(Histogram::reset_extremes);
     }
@@ -104,7 +105,7 @@ mod tests {
             let latencies = OperationLatencies::default();
             latencies.record(*op, 1);
             let found = latencies.read().position(|reading| reading.count() == 1).expect("counted");
-            assert_eq!((found, found >= READS), (place(*op).into(), op.is_write()), "{op:?}");
+            assert_eq!((found, found >= READS), (group(*op).into(), op.is_write()), "{op:?}");
         }
     }
 }

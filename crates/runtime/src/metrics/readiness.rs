@@ -12,17 +12,19 @@ pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving 
 /// A server that makes no progress for this long is not ready. A leader change takes less.
 pub const STALL_MS: u64 = 2000;
 
-/// The last report of one event loop, and its time.
+/// The time of an event loop's last report, and the obstacle that it reported.
 #[derive(Debug, Default)]
 pub struct ReadinessReport(Mutex<Option<(Instant, Option<&'static str>)>>);
 
 impl ReadinessReport {
-    /// `obstacle` is why no session can be opened. Call it several times in [`STALL_MS`].
+    /// `obstacle` is the reason why no session can be opened, if any. Call this several times per
+    /// [`STALL_MS`].
     #[inline]
     pub fn report(&self, obstacle: Option<&'static str>) {
         *locked(&self.0) = Some((Instant::now(), obstacle));
     }
 
+    /// The current obstacle. It is `unreported` before the first report.
     fn obstacle(&self, unreported: Option<&'static str>) -> Option<&'static str> {
         match *locked(&self.0) {
             Some((at, None)) if at.elapsed() >= Duration::from_millis(STALL_MS) => {

@@ -1,7 +1,7 @@
 //! The registry of all cores' counters, read by status commands.
 //!
-//! Made once at start and shared by all cores. Its locks guard the marks of `srst` and the role, and are
-//! taken by status commands and once a tick, never on the request path.
+//! It is created once at startup, and all threads share it. Status commands take its locks, and so does the
+//! pipeline once a tick. No lock is taken on the request path.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -31,10 +31,10 @@ use super::{
 use crate::memory::facts::SharedFacts;
 use zkfast_config::{Config, admin::Https};
 
-/// Apache's trace mask at start: client requests, sessions, session ends and warnings (row O87).
+/// Apache's initial trace mask: client requests, sessions, session ends and warnings (row O87).
 const DEFAULT_TRACE_MASK: i64 = 306;
 
-/// The counters of all cores, and the facts that do not change while the server runs.
+/// The counters of all cores, and the state that other threads publish for status commands.
 #[derive(Debug)]
 pub struct MetricsRegistry {
     /// The counters of the client cores, followed by those of the thread that accepts connections.
@@ -43,7 +43,7 @@ pub struct MetricsRegistry {
     memory_facts: Arc<SharedFacts>,
     backup: BackupCounters,
     core_cpu_ms: Mutex<BTreeMap<String, u64>>,
-    /// By kind of port, then by certificate.
+    /// The days until expiry, by kind of port and then by certificate.
     certificate_days: Mutex<BTreeMap<&'static str, BTreeMap<String, f64>>>,
     disks: Mutex<Vec<DiskSpace>>,
     obstacles: Mutex<Obstacles>,
@@ -52,7 +52,7 @@ pub struct MetricsRegistry {
     settings: ConfStatus,
     /// The plain port and the TLS port, or -1. A reconfiguration may change them.
     client_ports: [AtomicI32; 2],
-    /// A reload may change it.
+    /// `maxClientCnxns`. A reload may change it.
     connections_per_host_limit: AtomicU32,
     started: Instant,
     serving: AtomicBool,
@@ -62,15 +62,15 @@ pub struct MetricsRegistry {
     accept_loss_command: OnceLock<String>,
     admin_server: OnceLock<(SocketAddr, Https)>,
     trace_mask: AtomicI64,
-    /// The role in an ensemble, shown by the pipeline once a tick and when it changes.
+    /// The role in an ensemble. The pipeline updates it once a tick, and when it changes.
     quorum: Mutex<Option<(Mode, QuorumStatus)>>,
     /// The totals at the last `srst`.
-    marks: Mutex<Totals>,
+    baseline: Mutex<Totals>,
 }
 
 impl MetricsRegistry {
-    /// A metrics registry for `client_cores` cores. `client_port` is the port that is really bound, 0 if there is none.
-    /// Not serving yet.
+    /// A registry for a server that is not serving yet. `client_port` is the bound port, or 0 if there is
+    /// none.
     pub fn new(client_cores: usize, cfg: &Config, client_port: u16) -> Self {
         let absolute = |dir: &Path| std::path::absolute(dir).unwrap_or(dir.to_path_buf());
         let dirs = zkfast_storage::DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
@@ -118,7 +118,7 @@ impl MetricsRegistry {
                 let quorum_size = cfg.ensemble.voters().count() as u64;
                 (Mode::default(), QuorumStatus { peer_state, quorum_size, ..QuorumStatus::default() })
             })),
-            marks: Mutex::default(),
+            baseline: Mutex::default(),
             notice: Mutex::default(),
         }
     }
@@ -141,7 +141,6 @@ impl MetricsRegistry {
         Arc::clone(&self.pipeline)
     }
 
-    /// The facts about the server's memory.
     #[inline]
     pub fn memory_facts(&self) -> &Arc<SharedFacts> {
         &self.memory_facts
@@ -152,13 +151,13 @@ impl MetricsRegistry {
         &self.backup
     }
 
-    /// Looks up the CPU time of each core. That is a file for each thread: not for a thread that serves clients.
+    /// Reads the CPU time of each core. This reads a file for each thread, so client cores must not call it.
     pub fn look_at_cpu(&self) {
         let mut by_core = BTreeMap::new();
         for (thread, cpu_ms) in environment::thread_cpu_ms() {
             let core = match thread.as_str() {
                 "pipeline" | "pipeline-2" => "pipeline".to_owned(),
-                // With one core, which does everything.
+                // A server with one core runs both event loops on this thread.
                 "zkfast" => "client_0".to_owned(),
                 name if name.starts_with("client-") => name.replace('-', "_"),
                 _ => continue,
@@ -173,7 +172,7 @@ impl MetricsRegistry {
         locked(&self.certificate_days).insert(port, days);
     }
 
-    /// The plain port or the TLS port has moved.
+    /// Records the plain port and the TLS port after a reconfiguration.
     pub fn set_client_ports(&self, ports: [Option<u16>; 2]) {
         for (shown, port) in self.client_ports.iter().zip(ports) {
             shown.store(port.map_or(-1, i32::from), Relaxed);
@@ -184,7 +183,7 @@ impl MetricsRegistry {
         self.connections_per_host_limit.store(limit, Relaxed);
     }
 
-    /// A backup has received the current state.
+    /// Records that a backup has received the current state.
     pub fn note_backup(&self) {
         self.pipeline.last_backup_seconds.set(zkfast_config::calendar::wall_ms().unsigned_abs() / 1000);
     }
@@ -194,12 +193,11 @@ impl MetricsRegistry {
         &self.admin_server
     }
 
-    /// The command with this server's paths, which only the log may show.
+    /// The command that accepts a loss of data. It contains this server's paths, so only the log may show it.
     pub fn accept_loss_command(&self) -> &OnceLock<String> {
         &self.accept_loss_command
     }
 
-    /// Sets the space of the data directories.
     pub fn set_disks(&self, disks: Vec<DiskSpace>) {
         *locked(&self.disks) = disks;
     }
@@ -224,12 +222,12 @@ impl MetricsRegistry {
         locked(&self.obstacles).quorum_ports.insert(voter, failure);
     }
 
-    /// The state of a voter's quorum port is no longer known.
+    /// Removes the result of probing a voter's quorum port.
     pub fn forget_quorum_port(&self, voter: ServerId) {
         locked(&self.obstacles).quorum_ports.remove(&voter);
     }
 
-    /// The ensemble events. The pipeline takes this lock once a tick: hold it for no more than a moment.
+    /// The ensemble events. Hold the lock only briefly: the pipeline takes it once a tick.
     pub fn events(&self) -> MutexGuard<'_, EnsembleEvents> {
         locked(&self.events)
     }
@@ -247,24 +245,21 @@ impl MetricsRegistry {
         Busiest::of(self.cores.iter().map(|core| &core.picked), self.started, Instant::now())
     }
 
-    /// Says whether clients are served now.
     pub fn set_serving(&self, serving: bool) {
         self.serving.store(serving, Relaxed);
     }
 
-    /// Are clients served now?
     #[inline]
     pub fn is_serving(&self) -> bool {
         self.serving.load(Relaxed)
     }
 
-    /// The features of ClickHouse Keeper that the server offers.
     #[inline]
     pub const fn keeper(&self) -> &KeeperOffer {
         &self.keeper
     }
 
-    /// Records the cost of loading the state. Only the first call has an effect.
+    /// Records the time that loading the state took. Only the first call has an effect.
     pub fn set_start(&self, start: StartStatus) {
         let _ = self.start.set(start);
     }
@@ -274,7 +269,7 @@ impl MetricsRegistry {
         self.trace_mask.store(mask, Relaxed);
     }
 
-    /// Shows the role of a member of an ensemble.
+    /// Publishes the role of an ensemble member.
     pub fn set_quorum(&self, mode: Mode, status: QuorumStatus) {
         self.events().note_role(Instant::now(), mode, &status);
         *locked(&self.quorum) = Some((mode, status));
@@ -294,25 +289,20 @@ impl MetricsRegistry {
         &self.cores
     }
 
-    /// The role of an ensemble member. Never blocks: returns `None` if another thread holds the lock.
-    pub(crate) fn quorum_now(&self) -> Option<(Mode, QuorumStatus)> {
-        self.quorum.try_lock().ok()?.clone()
-    }
-
     /// The role, with a member's `peer_state`. Never blocks: it is `unknown` while another thread holds the
     /// lock.
     pub fn role_now(&self) -> String {
-        match self.quorum_now() {
+        match self.quorum.try_lock().ok().and_then(|quorum| quorum.clone()) {
             Some((mode, quorum)) => format!("{} ({})", server_state(mode, Some(&quorum)), quorum.peer_state),
             None if self.is_member => "unknown".to_owned(),
             None => Mode::Standalone.name().to_owned(),
         }
     }
 
-    /// The numbers that `word` prints. Lists stay empty (see [`Word::needs`]).
+    /// The numbers that `word` prints. The caller fills the lists that [`Word::needs`] names.
     pub fn status(&self, word: Word) -> StatusSnapshot {
         let sum = |gauge: fn(&CoreCounters) -> u64| self.cores.iter().map(|core| gauge(core)).sum();
-        let marks = locked(&self.marks).clone();
+        let baseline = locked(&self.baseline).clone();
         let directory_bytes = match word {
             Word::Conf | Word::Dirs => (
                 environment::directory_bytes(&self.settings.data_dir),
@@ -334,7 +324,7 @@ impl MetricsRegistry {
         });
         let disks = locked(&self.disks).clone();
         let leader_changes = self.events().leader_changes();
-        let totals = self.totals().since(&marks);
+        let totals = self.totals().since(&baseline);
         let obstacles = locked(&self.obstacles).clone();
         StatusSnapshot {
             disks,
@@ -368,7 +358,7 @@ impl MetricsRegistry {
             core_cpu_ms,
             certificate_days: certificate_days.into_values().flatten().collect(),
             totals,
-            response_bytes: sizes(self.cores.iter().map(|core| core.response_bytes.read())),
+            response_bytes: combine_sizes(self.cores.iter().map(|core| core.response_bytes.read())),
             record_bytes: self.pipeline.record_bytes.read(),
             settings: ConfStatus {
                 client_port: self.client_ports[0].load(Relaxed),
@@ -388,10 +378,10 @@ impl MetricsRegistry {
         Totals::read(self.cores.iter().map(AsRef::as_ref), &self.pipeline, &self.backup, &self.memory_facts)
     }
 
-    /// `srst`: counts from here on (row O78).
+    /// `srst`: later status snapshots count from now on (row O78).
     pub fn reset(&self) {
-        let mut marks = locked(&self.marks);
-        *marks = self.totals();
+        let mut baseline = locked(&self.baseline);
+        *baseline = self.totals();
         for core in &self.cores {
             core.latencies.reset_extremes();
             core.stages.iter().for_each(|stage| stage.reset_extremes());
@@ -407,8 +397,8 @@ impl MetricsRegistry {
     }
 }
 
-/// Last, least and greatest of all cores; which core was last is not known, so any core's last value is used.
-fn sizes(cores: impl Iterator<Item = [i64; 3]>) -> [i64; 3] {
+/// Combines the last, smallest and largest size of all cores. The last size is that of an arbitrary core.
+fn combine_sizes(cores: impl Iterator<Item = [i64; 3]>) -> [i64; 3] {
     cores.fold([-1; 3], |all, one| match (all, one) {
         (all, [-1, ..]) => all,
         ([-1, ..], one) => one,
@@ -426,7 +416,7 @@ mod tests {
         MetricsRegistry::new(cores, &cfg, 2181)
     }
 
-    /// Danger: the page of SIGQUIT waits for a thread that hangs while it publishes its role.
+    /// Danger: the state dump on SIGQUIT waits for a thread that hangs while it publishes its role.
     #[test]
     fn role_is_unknown_while_it_is_locked() {
         let registry = MetricsRegistry { is_member: true, ..registry(1) };
@@ -436,7 +426,7 @@ mod tests {
 
     /// O78.
     #[test]
-    fn cores_add_up_and_srst_starts_anew() {
+    fn cores_add_up_and_srst_resets_the_totals() {
         let registry = registry(2);
         for (index, latency_ns) in [(0, 1_000_000), (1, 3_000_000)] {
             let core = registry.core(index);

@@ -1,4 +1,5 @@
-//! Random sampling of statistics that are too expensive to count for every request: the busiest paths and sessions.
+//! Estimates the busiest paths and sessions from a random sample, because counting every request would cost
+//! too much. A *pick* is a sampled request.
 //!
 //! An unsampled request costs one decrement. The intervals are random, so that a cyclic workload is not always sampled at the
 //! same point of its cycle.
@@ -15,11 +16,11 @@ use std::{
 };
 use zkfast_wire::{Decoder, OpCode, SessionId, request::MultiHeader};
 
-/// One of so many is picked, on average. A pick costs up to a microsecond, as much as a whole read.
+/// One in this many requests is picked, on average. A pick costs up to 1 µs, as much as a whole read.
 pub const ONE_IN: u32 = 256;
 /// Samples kept per core: enough to estimate a fraction of 10 % to within 1 percentage point.
 const PICKS_MAX: usize = 1024;
-/// Bytes of a path that are kept.
+/// Longer paths are truncated.
 const PATH_BYTES_MAX: usize = 256;
 /// Older picks do not count.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -28,27 +29,27 @@ const NAMED_MAX: usize = 10;
 /// Subtrees are counted down to this depth.
 const DEPTH_MAX: usize = 16;
 
-/// Picks one of [`ONE_IN`]. Used by one thread.
+/// Picks one in [`ONE_IN`] requests. It holds the number of requests to skip, and is used by one thread.
 #[derive(Debug)]
 pub struct Picker(AtomicU32);
 
 impl Default for Picker {
     fn default() -> Self {
-        Self(AtomicU32::new(gap()))
+        Self(AtomicU32::new(random_gap()))
     }
 }
 
 #[cold]
-fn gap() -> u32 {
+fn random_gap() -> u32 {
     fastrand::u32(..2 * ONE_IN - 1)
 }
 
 impl Picker {
-    /// Whether this one is picked.
+    /// Whether the current request is picked.
     #[inline]
     pub fn picks(&self) -> bool {
         let left = self.0.load(Relaxed).checked_sub(1);
-        self.0.store(left.unwrap_or_else(gap), Relaxed);
+        self.0.store(left.unwrap_or_else(random_gap), Relaxed);
         left.is_none()
     }
 }
@@ -67,7 +68,8 @@ struct PickedRequest {
 pub struct PickedRequests(Mutex<VecDeque<PickedRequest>>);
 
 impl PickedRequests {
-    /// Keeps a request by its `body`; a multi counts for its first path. Never waits: while somebody reads, it is dropped.
+    /// Records a request with the path in its `body`, or the first path of a multi. Never waits: the request
+    /// is dropped if another thread holds the lock.
     #[cold]
     pub fn keep(&self, session: SessionId, peer: SocketAddr, op: Option<OpCode>, body: &[u8]) {
         // Credentials must not be mistaken for a path.
@@ -105,10 +107,11 @@ pub struct Busiest {
 impl Busiest {
     /// The ten busiest paths and sessions, the busiest first.
     pub fn first_ten(self) -> Self {
-        Self { paths: first(self.paths), sessions: first(self.sessions) }
+        Self { paths: busiest(self.paths), sessions: busiest(self.sessions) }
     }
 
-    /// The busiest parents, with the requests for all znodes below them. A parent is left out if one child explains its load.
+    /// The busiest parents, each with the requests for all znodes below it. A parent is left out if one
+    /// child's subtree has over 75 % of its load.
     pub fn subtrees(&self) -> Vec<(String, [f64; 2])> {
         let (mut below, mut by_child) = (HashMap::<&str, [f64; 2]>::new(), HashMap::<_, f64>::new());
         for (path, [reads, writes]) in &self.paths {
@@ -124,7 +127,7 @@ impl Busiest {
                 below.remove(parent);
             }
         }
-        first(below.into_iter().map(|(parent, rates)| (parent.to_owned(), rates)).collect())
+        busiest(below.into_iter().map(|(parent, rates)| (parent.to_owned(), rates)).collect())
     }
 
     /// Covers the minute before `now`, or the time since the server `started`, or as far back as a busy core's
@@ -137,10 +140,10 @@ impl Busiest {
             let window = now.duration_since(begin).clamp(Duration::from_millis(1), WINDOW);
             let rate = f64::from(ONE_IN) / window.as_secs_f64();
             for pick in picks.into_iter().filter(|pick| now.duration_since(pick.at) <= WINDOW) {
-                let side = usize::from(pick.is_write);
-                sessions.entry(pick.session).or_insert([0.0; 2])[side] += rate;
+                let direction = usize::from(pick.is_write);
+                sessions.entry(pick.session).or_insert([0.0; 2])[direction] += rate;
                 if !pick.path.is_empty() {
-                    paths.entry(pick.path).or_insert([0.0; 2])[side] += rate;
+                    paths.entry(pick.path).or_insert([0.0; 2])[direction] += rate;
                 }
             }
         }
@@ -148,7 +151,8 @@ impl Busiest {
     }
 }
 
-fn first<K>(mut rates: Vec<(K, [f64; 2])>) -> Vec<(K, [f64; 2])> {
+/// The [`NAMED_MAX`] entries with the highest total rates, the highest first.
+fn busiest<K>(mut rates: Vec<(K, [f64; 2])>) -> Vec<(K, [f64; 2])> {
     rates.sort_by(|(_, one), (_, other)| (other[0] + other[1]).total_cmp(&(one[0] + one[1])));
     rates.truncate(NAMED_MAX);
     rates
@@ -167,7 +171,7 @@ mod tests {
         assert_eq!(subtrees, [("/app/jobs".to_owned(), [800.0, 0.0]), ("/config".to_owned(), [180.0, 20.0])]);
     }
 
-    /// Danger: of a client that reads and writes by turns only the reads are seen.
+    /// Danger: only the reads are sampled from a client that alternates between reads and writes.
     #[test]
     fn sampling_is_unbiased_for_cyclic_load() {
         fastrand::seed(7);
@@ -177,7 +181,7 @@ mod tests {
         assert!(picked.iter().all(|count| (850..1150).contains(count)), "{picked:?}");
     }
 
-    /// Danger: memory grows with the paths, a token is shown as one, or what was busy an hour ago is named.
+    /// Danger: memory grows with the paths, a SASL token is shown as a path, or an hour-old load is reported.
     #[test]
     fn samples_are_bounded_and_expire() {
         let (started, picks) = (Instant::now(), PickedRequests::default());

@@ -1,8 +1,8 @@
 //! The server at one moment, as plain values: everything that status commands print.
 //!
-//! [`super::MetricsRegistry::status`] fills in the numbers. Lists (connections, watches, sessions) live with the cores that own
-//! them; whoever answers a command that needs lists asks those cores and puts the answers here
-//! ([`super::four_letter::Needs`]).
+//! [`super::MetricsRegistry::status`] fills in the numbers. The lists of connections, watches and sessions
+//! belong to the cores. The thread that answers a command requests those that the command
+//! [needs](super::four_letter::Needs), and adds them.
 
 use crate::memory::facts::SharedFacts;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use zkfast_host::status::obstacles::Obstacle;
 use zkfast_wire::{OpCode, ServerId, SessionId, Zxid};
 
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters, STAGES};
-use super::counts::{COUNTS, CountedBy};
+use super::counts::{COUNTS, CountMetric, CountedBy};
 use super::histogram::Reading;
 use super::limited::LimitedSeries;
 use super::links::LinkMetrics;
@@ -25,21 +25,17 @@ use super::operations::{OPERATIONS, READS};
 /// The role that `srvr` and `zkServer.sh status` show.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Mode {
-    /// Runs alone.
     #[default]
     Standalone,
-    /// Leads an ensemble.
     Leader,
-    /// Follows a leader and votes.
     Follower,
-    /// Follows a leader and does not vote.
     Observer,
     /// Serves reads without an ensemble.
     ReadOnly,
 }
 
 impl Mode {
-    /// Apache's word for it.
+    /// Apache's name for the role.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Standalone => "standalone",
@@ -56,41 +52,34 @@ impl Mode {
 pub struct StatusSnapshot {
     /// False while looking for a leader, starting or stopping: most four-letter commands then return only a notice.
     pub serving: bool,
-    /// Its role.
     pub mode: Mode,
     /// The last transaction applied.
     pub last_zxid: Zxid,
-    /// Znodes, those of /zookeeper included.
+    /// Includes the znodes under /zookeeper.
     pub znodes: u64,
-    /// Ephemeral znodes.
     pub ephemerals: u64,
     /// Bytes of paths and data.
     pub data_bytes: u64,
-    /// Sessions.
     pub sessions: u64,
     /// Sessions that only this server knows.
     pub local_sessions: u64,
     /// 1 while writes are refused because the log's disk is full, else 0.
     pub log_space_low: u64,
-    /// This member has met a leader that lacks its committed writes, and stays out.
+    /// This member has refused a leader that lacks its committed writes.
     pub has_diverged: bool,
     /// The tree is damaged, or differs from the leader's or the majority's.
     pub data_differs: bool,
-    /// Connections open now.
     pub connections_open: u64,
     /// Client TLS handshakes in progress.
     pub tls_handshakes: u64,
-    /// Requests taken in and not yet answered.
+    /// Requests received and not yet answered.
     pub outstanding: u64,
-    /// Watches set.
     pub watches_set: u64,
-    /// Milliseconds since the start.
     pub uptime_ms: u64,
-    /// Open file descriptors, and how many there may be.
+    /// The number of open file descriptors, and its limit.
     pub files: (u64, u64),
     /// Memory of the process, bytes: for `mntr`.
     pub resident_bytes: u64,
-    /// How close the server is to its memory limit.
     pub memory: super::MemoryStatus,
     /// The file systems of the data directories.
     pub disks: Vec<DiskSpace>,
@@ -98,25 +87,23 @@ pub struct StatusSnapshot {
     pub leader_changes: u64,
     /// Each client core.
     pub cores: Vec<CoreStatus>,
-    /// CPU time by the name of a core, milliseconds. Empty unless a port speaks HTTP, whose thread looks it up.
+    /// CPU time in milliseconds by core. Empty without an HTTP port, whose thread reads it.
     pub core_cpu_ms: BTreeMap<String, u64>,
     /// Days until each certificate in use expires, by port and subject; negative after that.
     pub certificate_days: BTreeMap<String, f64>,
     /// The totals counted since the start or the last `srst`.
     pub totals: Totals,
-    /// Last, least and greatest reply in bytes, -1 if there was none.
+    /// The last, smallest and largest reply in bytes, -1 if there was none.
     pub response_bytes: [i64; 3],
-    /// Last, least and greatest transaction in bytes, -1 if there was none.
+    /// The last, smallest and largest transaction in bytes, -1 if there was none.
     pub record_bytes: [i64; 3],
-    /// The configuration in use.
     pub settings: ConfStatus,
     /// Startup measurements, available once startup has finished.
     pub start: Option<StartStatus>,
-    /// Bytes in data directory and log directory. Only filled in for the words that print them.
+    /// The bytes in `dataDir` and in `dataLogDir`: for `conf` and `dirs`.
     pub directory_bytes: (u64, u64),
-    /// Quotas by the first name of their paths: for `mntr`.
+    /// Quotas by the first component of their paths: for `mntr`.
     pub quotas: Vec<QuotaStatus>,
-    /// The status specific to an ensemble member.
     pub quorum: Option<QuorumStatus>,
     /// All connections: for `stat` and `cons`.
     pub connections: Vec<ConnectionStatus>,
@@ -151,16 +138,14 @@ pub struct DiskSpace {
     pub directory: &'static str,
     /// The bytes still available to the server.
     pub free_bytes: u64,
-    /// Its size.
     pub total_bytes: u64,
 }
 
 /// The load of one client core.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CoreStatus {
-    /// Connections open now.
     pub connections: u64,
-    /// Requests taken in and not yet answered.
+    /// Requests received and not yet answered.
     pub outstanding: u64,
     /// Packets received since the start.
     pub received: u64,
@@ -169,11 +154,10 @@ pub struct CoreStatus {
 /// The totals of all quotas below one top-level node, in nodes and bytes.
 #[derive(Clone, Debug, Default)]
 pub struct QuotaStatus {
-    /// The node's name.
     pub namespace: String,
-    /// The quota limit.
+    /// The number of znodes and the bytes that are allowed.
     pub limit: Option<(i64, i64)>,
-    /// The current usage.
+    /// The number of znodes and the bytes in use.
     pub usage: Option<(i64, i64)>,
 }
 
@@ -182,21 +166,18 @@ pub struct QuotaStatus {
 pub struct ConfStatus {
     /// Port for clients, -1 if there is none.
     pub client_port: i32,
-    /// Port for clients that speak TLS, -1 if there is none.
+    /// The TLS port for clients, -1 if there is none.
     pub secure_port: i32,
     /// Absolute, `version-2` included.
     pub data_dir: PathBuf,
     /// Absolute, `version-2` included.
     pub data_log_dir: PathBuf,
-    /// Milliseconds.
     pub tick_ms: u32,
     /// Per client address, 0 is unlimited.
     pub connections_per_host_limit: u32,
-    /// Milliseconds.
     pub session_timeout_ms_min: u32,
-    /// Milliseconds.
     pub session_timeout_ms_max: u32,
-    /// -1 leaves it to the system.
+    /// -1 means the system's default.
     pub client_listen_backlog: i32,
     /// `myid`, 0 for a standalone server.
     pub server_id: ServerId,
@@ -226,33 +207,29 @@ pub fn server_state(mode: Mode, quorum: Option<&QuorumStatus>) -> &'static str {
 pub struct QuorumStatus {
     /// Such as `leading - broadcast` or `following - synchronization - diff`.
     pub peer_state: String,
-    /// Voters.
+    /// The number of voters.
     pub quorum_size: u64,
-    /// Ticks.
     pub init_limit_ticks: u32,
-    /// Ticks.
     pub sync_limit_ticks: u32,
     /// Ports of the elections, joined with `|` if there are several.
     pub election_ports: String,
     /// Ports of the learner links, joined with `|` if there are several.
     pub quorum_ports: String,
-    /// Does it only observe?
+    /// Whether this server is an observer.
     pub observes: bool,
     /// The configuration text (row Q60).
     pub membership: String,
-    /// Observers in sync with this server.
     pub synced_observers: u64,
-    /// The status specific to the leader.
     pub leader: Option<LeaderStatus>,
     /// The leader, which may be this server.
     pub led_by: Option<ServerId>,
-    /// Whether observers learn from followers, so that a leader does not see them.
+    /// Whether observers connect to followers, so that the leader does not see them.
     pub has_observer_masters: bool,
-    /// The server that it observes.
+    /// As an observer: the server to which it is connected.
     pub observed: Option<ServerId>,
     /// Its learner connections, as leader or learner.
     pub links: Vec<LinkMetrics>,
-    /// Searches for a leader.
+    /// The number of times that this server began to look for a leader.
     pub searches: u64,
     /// Election durations: from startup or the loss of a role until the next role was established.
     pub elections: Spans,
@@ -262,7 +239,7 @@ pub struct QuorumStatus {
     pub diffs_sent: u64,
     /// Learners that were sent a snapshot.
     pub snapshots_sent: u64,
-    /// Sessions that a learner asked about.
+    /// Requests from learners to revalidate a session.
     pub revalidations: u64,
     /// The epoch that this server has accepted last.
     pub epoch: i64,
@@ -281,33 +258,28 @@ pub struct QuorumStatus {
 /// A leader's measurements of one server.
 #[derive(Clone, Debug, Default)]
 pub struct LearnerStatus {
-    /// The server id.
     pub server: ServerId,
     /// Packets queued for its socket, sampled at each send.
     pub queued_packets: Reading,
-    /// How long one in a thousand packets waited, milliseconds.
+    /// Milliseconds in the send queue, sampled for 1 in 1000 packets.
     pub queue_ms: Reading,
     /// Milliseconds from ordering a transaction to its acknowledgement, sampled for 1 in 1000 transactions.
     pub ack_ms: Reading,
-    /// Transactions that it has not acknowledged, if it follows.
+    /// The number of transactions that it has not acknowledged, if it is a follower.
     pub behind: Option<u64>,
 }
 
-/// Times in milliseconds, summed up.
+/// A summary of durations.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Spans {
-    /// How many.
     pub count: u64,
-    /// All together.
     pub sum_ms: u64,
-    /// The shortest, 0 if there was none.
+    /// 0 if there was none.
     pub min_ms: u64,
-    /// The longest.
     pub max_ms: u64,
 }
 
 impl Spans {
-    /// Adds one.
     pub fn note(&mut self, ms: u64) {
         self.min_ms = if self.count == 0 { ms } else { self.min_ms.min(ms) };
         self.max_ms = self.max_ms.max(ms);
@@ -319,11 +291,10 @@ impl Spans {
 /// The status specific to the leader.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeaderStatus {
-    /// Learners connected.
     pub learners: u64,
     /// Followers in sync, voting or not.
     pub synced_followers: u64,
-    /// Those that do not vote in the current configuration.
+    /// Those of them that do not vote in the current configuration.
     pub synced_non_voting_followers: u64,
     /// `sync` requests that wait.
     pub pending_syncs: u64,
@@ -334,17 +305,16 @@ pub struct LeaderStatus {
 /// One connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionStatus {
-    /// The client's end.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// Java's interest ops: 1 reads, 4 writes, 0 neither (a connection that asked a four-letter word).
+    /// Java's interest ops: 1 for reading, 4 for writing, 0 for a connection that sent a four-letter command.
     pub interest: u32,
     /// Requests not yet answered.
     pub outstanding: u64,
-    /// Packets received.
+    /// Packets, as is `sent`.
     pub received: u64,
-    /// Packets sent.
     pub sent: u64,
-    /// It speaks TLS.
+    /// Whether the connection uses TLS.
     pub is_secure: bool,
     /// The session's status, once there is a session.
     pub session: Option<SessionStatus>,
@@ -353,13 +323,11 @@ pub struct ConnectionStatus {
 /// The session of a connection.
 #[derive(Clone, Debug)]
 pub struct SessionStatus {
-    /// Its id.
     pub id: SessionId,
-    /// Four letters for the last operation ([`super::four_letter::operation_name`]).
+    /// The [abbreviation](super::four_letter::operation_name) of the last operation.
     pub last_operation: &'static str,
     /// When this connection was made, in milliseconds since 1970.
     pub established_ms: i64,
-    /// Negotiated timeout in milliseconds.
     pub timeout_ms: u32,
     /// Last xid that the client chose; negative ones are not shown.
     pub last_xid: i64,
@@ -367,14 +335,14 @@ pub struct SessionStatus {
     pub last_zxid: Zxid,
     /// When the last reply was written, in milliseconds of the monotonic clock.
     pub last_response_ms: u64,
-    /// Latency in milliseconds: last, least, mean, greatest.
+    /// Latency in milliseconds: last, minimum, mean, maximum.
     pub latency_ms: [u64; 4],
 }
 
 /// Sessions and ephemerals for `dump`.
 #[derive(Clone, Debug, Default)]
 pub struct SessionsDump {
-    /// On a learner, which expires none: the ensemble's sessions and their timeouts in milliseconds, by id.
+    /// On a learner, which expires no sessions: the ensemble's sessions and their timeouts in milliseconds.
     pub global: Option<Vec<(SessionId, i32)>>,
     /// When buckets of sessions expire, in milliseconds since 1970, and their sessions. Soonest first.
     pub expiring: Vec<(i64, Vec<SessionId>)>,
@@ -382,30 +350,17 @@ pub struct SessionsDump {
     pub ephemerals: Vec<(SessionId, Vec<String>)>,
 }
 
-/// A number for each of [`Totals::NAMES`]. The standard library implements `Default` only for arrays of up to 32 elements.
-#[derive(Clone, Copy, Debug)]
-struct Counts([u64; Totals::NAMES.len()]);
-
-impl Default for Counts {
-    fn default() -> Self {
-        Self([0; Totals::NAMES.len()])
-    }
-}
-
-/// The growth of each reason's counter after `earlier`.
-fn reasons_since(
-    now: &BTreeMap<&'static str, u64>,
-    earlier: &BTreeMap<&'static str, u64>,
-) -> BTreeMap<&'static str, u64> {
-    let before = |reason| earlier.get(reason).copied().unwrap_or(0);
-    now.iter().map(|(reason, count)| (*reason, count.saturating_sub(before(reason)))).collect()
+/// The growth of each counter after `earlier`.
+fn growth_since<K: Ord + Clone>(now: &BTreeMap<K, u64>, earlier: &BTreeMap<K, u64>) -> BTreeMap<K, u64> {
+    let before = |key| earlier.get(key).copied().unwrap_or(0);
+    now.iter().map(|(key, count)| (key.clone(), count.saturating_sub(before(key)))).collect()
 }
 
 /// All monotonic metrics. `srst` resets them by subtracting an earlier `Totals`.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
-    /// By counter, in the order of [`Totals::NAMES`].
-    counts: Counts,
+    /// In the order of [`COUNTS`]. Empty in the default value, which means all zeros.
+    counts: Vec<u64>,
     /// Requests without failed writes, in the order of [`OpCode::ALL`].
     pub requests: [u64; OpCode::ALL.len()],
     /// TTL nodes created and deleted.
@@ -414,7 +369,7 @@ pub struct Totals {
     pub read_latency: Reading,
     /// Latency of writes in nanoseconds.
     pub update_latency: Reading,
-    /// The same in the order of [`OPERATIONS`].
+    /// Latencies in nanoseconds, in the order of [`OPERATIONS`].
     pub operation_latencies: [Reading; OPERATIONS.len()],
     /// The stage latencies of sampled writes, in the order of [`STAGES`], in milliseconds.
     pub stages: [Reading; STAGES.len()],
@@ -424,11 +379,11 @@ pub struct Totals {
     pub flush_records: Reading,
     /// Snapshots in nanoseconds.
     pub snapshot_latency: Reading,
-    /// In the order of [`PipelineCounters::LATENCIES`], milliseconds.
-    pub transaction_latencies: [Reading; PipelineCounters::LATENCIES.len()],
-    /// Requests refused because of a hard quota, by the first name of its path.
+    /// In the order of `PipelineCounters::latencies`, milliseconds.
+    pub transaction_latencies: [Reading; 5],
+    /// Requests refused because of a hard quota, by the first component of the quota's path.
     pub quota_refusals: BTreeMap<String, u64>,
-    /// Reads and writes by the first name of their paths.
+    /// Reads and writes by the first component of their paths.
     pub namespaces: BTreeMap<String, [NamespaceTraffic; 2]>,
     /// For how long writes were paused, by reason, in milliseconds.
     pub write_pauses: BTreeMap<&'static str, u64>,
@@ -438,38 +393,32 @@ pub struct Totals {
     pub disconnects: BTreeMap<&'static str, u64>,
     /// How often clients were limited.
     pub limited: BTreeMap<LimitedSeries, u64>,
-    /// The present memory of watches, of connections' buffers, and of clients in all. `srst` leaves them.
+    /// The current memory of watches, of connections' buffers, and of clients in total. `srst` keeps these.
     pub client_bytes: [u64; 3],
     /// The present memory of the tree, with the old versions that snapshots retain.
     pub stored_bytes: u64,
     /// The longest turn of the pipeline, and of any client core.
     pub turn_max_ms: [u64; 2],
-    /// The gauges of these names in [`PipelineCounters`], which `srst` leaves too.
+    /// This field and the next two copy the gauges of [`PipelineCounters`]. `srst` keeps them too.
     pub extremes: [u64; 3],
     pub frame_bytes_limit: u64,
     pub last_backup_seconds: u64,
 }
 
 impl Totals {
-    /// The plain counters by their names in `mntr`.
-    pub const NAMES: [&'static str; COUNTS.len()] = {
-        let mut names = [""; COUNTS.len()];
-        let mut index = 0;
-        while index < names.len() {
-            names[index] = COUNTS[index].name;
-            index += 1;
-        }
-        names
-    };
-
-    /// Adds up what all cores counted since the process started.
+    /// Adds up the counts of all cores since the process started.
     pub fn read<'a>(
         cores: impl Iterator<Item = &'a CoreCounters>,
         pipeline: &PipelineCounters,
         backup: &BackupCounters,
         memory: &SharedFacts,
     ) -> Self {
+        let initial = |metric: &CountMetric| match metric.by {
+            CountedBy::Cores(_) => 0,
+            CountedBy::Server(read) => read(pipeline, backup),
+        };
         let mut totals = Self {
+            counts: COUNTS.iter().map(initial).collect(),
             flush_latency: pipeline.flush_latency.read(),
             flush_records: pipeline.flush_records.read(),
             snapshot_latency: pipeline.snapshot_latency.read(),
@@ -494,7 +443,7 @@ impl Totals {
             totals.client_bytes[0] += core.watch_memory_bytes.get();
             totals.client_bytes[1] += core.socket_memory_bytes.get();
             totals.client_bytes[2] += core.charged_bytes.get();
-            for (total, count) in totals.counts.0.iter_mut().zip(COUNTS) {
+            for (total, count) in totals.counts.iter_mut().zip(COUNTS) {
                 if let CountedBy::Cores(read) = count.by {
                     *total += read(core);
                 }
@@ -508,37 +457,32 @@ impl Totals {
         let (reads, writes) = totals.operation_latencies.split_at(READS);
         reads.iter().for_each(|one| totals.read_latency.add(one));
         writes.iter().for_each(|one| totals.update_latency.add(one));
-        for (total, count) in totals.counts.0.iter_mut().zip(COUNTS) {
-            if let CountedBy::Server(read) = count.by {
-                *total = read(pipeline, backup);
-            }
-        }
         totals
     }
 
     /// The totals counted after `earlier`.
     pub fn since(&self, earlier: &Self) -> Self {
-        let mut counts = self.counts;
-        for (count, before) in counts.0.iter_mut().zip(earlier.counts.0) {
-            *count = count.wrapping_sub(before);
+        let mut counts = self.counts.clone();
+        for (count, before) in counts.iter_mut().zip(&earlier.counts) {
+            *count = count.wrapping_sub(*before);
         }
         let mut namespaces = self.namespaces.clone();
-        for (name, sides) in &mut namespaces {
+        for (name, directions) in &mut namespaces {
             let before = earlier.namespaces.get(name).copied().unwrap_or_default();
-            for (now, then) in sides.as_flattened_mut().iter_mut().zip(before.as_flattened()) {
+            for (now, then) in directions.as_flattened_mut().iter_mut().zip(before.as_flattened()) {
                 *now = now.saturating_sub(*then);
             }
         }
         let mut limited = self.limited.clone();
         for (series, count) in &mut limited {
-            // A counter that was dropped meanwhile has begun again.
+            // A counter that was evicted meanwhile has restarted from 0.
             *count = count.checked_sub(earlier.limited.get(series).copied().unwrap_or(0)).unwrap_or(*count);
         }
         Self {
             counts,
-            waits: reasons_since(&self.waits, &earlier.waits),
-            write_pauses: reasons_since(&self.write_pauses, &earlier.write_pauses),
-            disconnects: reasons_since(&self.disconnects, &earlier.disconnects),
+            waits: growth_since(&self.waits, &earlier.waits),
+            write_pauses: growth_since(&self.write_pauses, &earlier.write_pauses),
+            disconnects: growth_since(&self.disconnects, &earlier.disconnects),
             requests: std::array::from_fn(|at| self.requests[at].saturating_sub(earlier.requests[at])),
             ttl_changes: [0, 1].map(|at| self.ttl_changes[at].saturating_sub(earlier.ttl_changes[at])),
             namespaces,
@@ -551,34 +495,29 @@ impl Totals {
             transaction_latencies: each_since(&self.transaction_latencies, &earlier.transaction_latencies),
             operation_latencies: each_since(&self.operation_latencies, &earlier.operation_latencies),
             stages: each_since(&self.stages, &earlier.stages),
-            quota_refusals: self
-                .quota_refusals
-                .iter()
-                .map(|(name, count)| (name.clone(), count - earlier.quota_refusals.get(name).unwrap_or(&0)))
-                .collect(),
+            quota_refusals: growth_since(&self.quota_refusals, &earlier.quota_refusals),
             // The rest are gauges.
             ..*self
         }
     }
 
-    /// Packets received.
     pub fn received(&self) -> u64 {
         self.count("packets_received")
     }
 
-    /// Packets sent.
     pub fn sent(&self) -> u64 {
         self.count("packets_sent")
     }
 
-    /// The count with this name, which must be one of `NAMES`.
+    /// The count with this name. Panics unless [`COUNTS`] has the name.
     pub fn count(&self, name: &str) -> u64 {
         self.counters().find(|(own, _)| *own == name).expect("a name in the table of counts").1
     }
 
     /// All counters with their names.
     pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        Self::NAMES.into_iter().zip(self.counts.0)
+        let counts = self.counts.iter().copied().chain(std::iter::repeat(0));
+        COUNTS.iter().map(|metric| metric.name).zip(counts)
     }
 
     /// Latency of all requests in nanoseconds.

@@ -1,4 +1,5 @@
-//! The rows of `wchs`, `wchc` and `wchp` (row W25), stored compactly: there may be millions. `wchs` only counts.
+//! The watches that `wchs`, `wchc` and `wchp` list (row W25), stored compactly because there may be millions.
+//! A *row* is one watch. `wchs` needs only counts.
 
 use hashbrown::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -7,7 +8,7 @@ use zkfast_wire::SessionId;
 /// A path, and a session that watches it.
 pub type WatchRow<'a> = (&'a str, SessionId);
 
-/// Watches, in pieces that are copied one at a time.
+/// The watches of one or more cores. A core collects them in pieces, so that no turn takes long.
 #[derive(Debug, Default)]
 pub struct WatchListing {
     pieces: Vec<WatchPiece>,
@@ -78,7 +79,7 @@ impl WatchListing {
         self.pieces.push(piece);
     }
 
-    /// The counts of this core, which is one of `cores`.
+    /// The counts of the calling core. `cores` is the number of client cores.
     pub fn counts(&mut self, cores: usize) -> &mut WatchCounts {
         if self.counts.is_empty() {
             let hashes = (cores > 1).then(Vec::new);
@@ -96,7 +97,7 @@ impl WatchListing {
         let mut hashes = self.counts.iter().map(WatchCounts::hashes).collect::<Vec<_>>().concat();
         hashes.sort_unstable();
         hashes.dedup();
-        let sum = |of: fn(&WatchCounts) -> usize| self.counts.iter().map(of).sum::<usize>();
+        let sum = |count: fn(&WatchCounts) -> usize| self.counts.iter().map(count).sum::<usize>();
         WatchSummary {
             connections: sum(|core| core.sessions.len()),
             paths: hashes.len() + sum(|core| core.paths),
@@ -118,7 +119,7 @@ impl WatchListing {
         self.pieces.iter().map(|piece| piece.rows.len()).sum::<usize>() + self.hash_count()
     }
 
-    /// In no order. A watch that was set again while the list was made may be there twice.
+    /// The rows, unsorted. A watch that was set again during the collection may appear twice.
     pub fn rows(&self) -> WatchRows<'_> {
         if !self.counts.is_empty() {
             return WatchRows(Vec::new(), Some(self.counted()));
@@ -145,7 +146,7 @@ pub struct WatchSummary {
 }
 
 impl<'a> WatchRows<'a> {
-    /// Of paths by session.
+    /// The rows for a list of sessions, each with its watched paths.
     pub fn of(watches: &'a [(SessionId, Vec<String>)]) -> Self {
         Self(
             watches

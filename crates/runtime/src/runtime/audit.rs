@@ -8,7 +8,7 @@
 //! lost. No other thread waits until the writer makes progress. The log then reports how many lines are
 //! missing, and where.
 
-use crossbeam::channel::{Receiver, Sender, TrySendError, bounded};
+use crossbeam::channel::{Receiver, Sender, bounded};
 use std::{
     net::IpAddr,
     sync::{
@@ -19,44 +19,34 @@ use std::{
 };
 use zkfast_wire::{Id, SessionId};
 
-/// How long a core waits for room while nothing is written: less than the shortest tick that anybody uses.
+/// How long a core waits for space in the queue: less than any `tickTime` in practical use.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// An operation by Apache's name (`AuditConstants`).
+/// An audited operation. The names in the log are Apache's (`AuditConstants`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Audited {
-    /// This process began to serve, or could not.
+    /// This process began to serve, or failed to.
     ServerStart,
     /// The server was requested to stop.
     ServerStop,
-    /// A node was created.
     Create,
-    /// A node was removed.
     Delete,
-    /// A node's data was set.
     SetData,
-    /// A node's ACL was set.
     SetAcl,
     /// A failed multi: none of its operations was applied.
     Multi,
-    /// The ensemble was reconfigured.
     Reconfig,
     /// An ephemeral node was deleted because its session ended.
     EphemeralGone,
-    /// The AdminServer's command `snapshot`, which Apache does not audit.
+    /// This and the following variants are commands of the AdminServer. Apache does not audit `snapshot`.
     Snapshot,
-    /// Its command `restore`.
     Restore,
-    /// Its command `handover`.
     Handover,
-    /// Its command `close_session`.
     CloseSession,
-    /// Its command `shed_connections`.
     ShedConnections,
 }
 
 impl Audited {
-    /// The operation's name in the audit log.
     pub const fn name(self) -> &'static str {
         match self {
             Self::ServerStart => "serverStart",
@@ -77,14 +67,11 @@ impl Audited {
     }
 }
 
-/// The result of the operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AuditResult {
-    /// It was done.
     Success,
-    /// It was refused.
     Failure,
-    /// It was requested.
+    /// The operation was requested, and its result is not known yet.
     Invoked,
 }
 
@@ -93,31 +80,26 @@ pub enum AuditResult {
 pub struct AuditedClient {
     /// The client's authenticated identities.
     pub identities: Arc<[Id<'static>]>,
-    /// The client's IP address.
     pub address: IpAddr,
 }
 
 /// One line of the audit log.
 #[derive(Clone, Debug)]
 pub struct AuditEvent {
-    /// For which session.
     pub session: Option<SessionId>,
     /// The client that performed the operation; `None` for this server by itself.
     pub client: Option<AuditedClient>,
-    /// The operation.
     pub operation: Audited,
-    /// To which node.
     pub znode: Option<String>,
     /// The create mode, as the client sent it (OP34).
     pub create_flags: Option<i32>,
     /// The new ACL, as Apache writes it.
     pub acl: Option<String>,
-    /// The result of the operation.
     pub result: AuditResult,
 }
 
 impl AuditEvent {
-    /// Something that this server did by itself.
+    /// An event that no client has caused.
     pub const fn of_server(operation: Audited, result: AuditResult) -> Self {
         Self { session: None, client: None, operation, znode: None, create_flags: None, acl: None, result }
     }
@@ -126,11 +108,10 @@ impl AuditEvent {
 /// A command for the writer thread.
 #[derive(Debug)]
 pub enum AuditOrder {
-    /// Write this.
     Line(AuditEvent),
-    /// The file was moved away: go on in a new one.
+    /// Open a new file, because the old one was moved away.
     Reopen,
-    /// Write what came before, then end.
+    /// Write the queued lines, then end the thread.
     Stop,
 }
 
@@ -145,7 +126,6 @@ pub struct AuditSender {
 /// The receiving end of the audit queue.
 #[derive(Debug)]
 pub struct AuditReceiver {
-    /// The commands, in order.
     pub orders: Receiver<AuditOrder>,
     lost: Arc<AtomicU64>,
 }
@@ -164,10 +144,8 @@ impl AuditSender {
     /// Queues an event. Blocks if the queue is full, as described in the module documentation.
     #[inline]
     pub fn record(&self, event: AuditEvent) {
-        let order = match self.orders.try_send(AuditOrder::Line(event)) {
-            Ok(()) => return,
-            Err(TrySendError::Full(order) | TrySendError::Disconnected(order)) => order,
-        };
+        let Err(refused) = self.orders.try_send(AuditOrder::Line(event)) else { return };
+        let order = refused.into_inner();
         if self.lost.load(Relaxed) > 0 || self.orders.send_timeout(order, self.timeout).is_err() {
             self.lost.fetch_add(1, Relaxed);
         }

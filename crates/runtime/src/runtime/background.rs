@@ -1,4 +1,5 @@
-//! Background tasks of a core: writing a snapshot, persisting a number, reading a snapshot.
+//! Starts the tasks that must not block an event loop, such as writing or reading a snapshot, or writing an
+//! epoch file.
 
 use super::{
     clock::{Clock, ManualTime},
@@ -6,8 +7,8 @@ use super::{
 };
 use std::{io, thread::JoinHandle};
 
-/// The scheduler gives it a weight of 110; a core has 1024.
-pub(crate) const BACKGROUND_NICE: i32 = 10;
+/// At this nice value the scheduler gives a thread a weight of 110, against 1024 for a core.
+const BACKGROUND_NICE: i32 = 10;
 
 /// Starts background tasks, each on its own thread. With a manual clock a task runs synchronously, unless a hang is being
 /// simulated.
@@ -28,8 +29,7 @@ impl BackgroundTasks {
         Self { everywhere: Everywhere::like_this_thread(), time: clock.manual_time() }
     }
 
-    /// # Errors
-    /// If the thread cannot be created.
+    /// Runs `work` on a new thread.
     pub fn start(self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<BackgroundTask> {
         if self.time.is_some_and(ManualTime::is_work_instant) {
             work();
@@ -59,9 +59,6 @@ impl BackgroundTasks {
 
     /// Starts a low-priority task. With more threads than CPUs it gets 10 % of a core's time, so it
     /// progresses without noticeably delaying the cores.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub fn start_in_background(
         self,
         name: &str,
@@ -97,15 +94,11 @@ impl BackgroundTasks {
 }
 
 impl BackgroundTask {
-    /// Whether it is over.
     pub fn is_finished(&self) -> bool {
         self.0.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Waits for its end.
-    ///
-    /// # Errors
-    /// If it panicked.
+    /// Waits for the task to end. Fails if it panicked.
     pub fn join(self) -> std::thread::Result<()> {
         self.0.map_or(Ok(()), JoinHandle::join)
     }

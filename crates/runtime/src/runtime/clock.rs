@@ -12,9 +12,7 @@ use zkfast_config::calendar::wall_ms;
 
 /// Both clocks, as all cores share them; cheap to copy.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
-    source: Source,
-}
+pub struct Clock(Source);
 
 #[derive(Clone, Copy, Debug)]
 enum Source {
@@ -30,7 +28,7 @@ pub struct ManualTime {
     wall_ms: AtomicI64,
     /// The time that each reading of the monotonic clock takes.
     reading_ns: AtomicU64,
-    /// The handling of background work: it takes no time, unless it hangs.
+    /// Whether background tasks run at once, hang or are cancelled.
     work: Mutex<BackgroundWork>,
     work_changes: Condvar,
 }
@@ -94,17 +92,17 @@ impl ManualTime {
 }
 
 impl Clock {
-    /// The machine's clocks. The one for deadlines starts at a value of 1 ms, so that 0 can mean "never".
+    /// The machine's clocks, with the monotonic one starting now.
     pub fn start() -> Self {
-        Self { source: Source::Machine(Instant::now()) }
+        Self(Source::Machine(Instant::now()))
     }
 
-    /// Clocks that `time` moves.
+    /// Clocks that advance only with `time`.
     pub const fn manual(time: &'static ManualTime) -> Self {
-        Self { source: Source::Manual(time) }
+        Self(Source::Manual(time))
     }
 
-    /// Milliseconds since the server started, plus 1. Never goes back.
+    /// Milliseconds since the server started, plus 1 so that 0 can mean "never". Never decreases.
     #[inline]
     pub fn now_ms(&self) -> u64 {
         self.now_ns() / 1_000_000 + 1
@@ -113,7 +111,7 @@ impl Clock {
     /// Nanoseconds since the server started. Never goes back.
     #[inline]
     pub fn now_ns(&self) -> u64 {
-        match self.source {
+        match self.0 {
             Source::Machine(start) => u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX),
             Source::Manual(time) => {
                 time.since_start_ns.fetch_add(time.reading_ns.load(Ordering::Relaxed), Ordering::Relaxed)
@@ -124,7 +122,7 @@ impl Clock {
     /// The underlying time source, if this is a manual clock.
     #[inline]
     pub const fn manual_time(&self) -> Option<&'static ManualTime> {
-        match self.source {
+        match self.0 {
             Source::Machine(_) => None,
             Source::Manual(time) => Some(time),
         }
@@ -132,7 +130,7 @@ impl Clock {
 
     /// A number of milliseconds that differs between two runs of the server on one machine: the seed of session ids (S1).
     pub fn start_ms(&self) -> i64 {
-        match self.source {
+        match self.0 {
             Source::Machine(_) => system_monotonic_ms(),
             Source::Manual(time) => time.wall_ms.load(Ordering::Relaxed),
         }
@@ -140,7 +138,7 @@ impl Clock {
 
     /// A seed that is unlikely to be equal on two servers started at the same moment. With a manual clock it is deterministic.
     pub fn seed(&self) -> u64 {
-        match self.source {
+        match self.0 {
             Source::Machine(_) => {
                 SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |since| since.as_nanos() as u64)
             }
@@ -148,10 +146,10 @@ impl Clock {
         }
     }
 
-    /// Milliseconds since 1970 by the calendar; may leap. See [`wall_ms`].
+    /// Milliseconds since 1970. The wall clock may jump in either direction.
     #[inline]
     pub fn wall_ms(&self) -> i64 {
-        match self.source {
+        match self.0 {
             Source::Machine(_) => wall_ms(),
             Source::Manual(time) => time.wall_ms.load(Ordering::Relaxed),
         }
@@ -159,7 +157,7 @@ impl Clock {
 }
 
 /// Milliseconds of the machine's monotonic clock (CLOCK_MONOTONIC).
-pub(crate) fn system_monotonic_ms() -> i64 {
+fn system_monotonic_ms() -> i64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     time.tv_sec * 1000 + time.tv_nsec / 1_000_000
 }

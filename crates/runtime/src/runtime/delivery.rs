@@ -14,96 +14,47 @@ use zkfast_wire::{ErrorCode, SessionId, Zxid};
 /// From the pipeline to a client core.
 #[derive(Debug)]
 pub enum Delivery {
-    /// Transactions that have been committed and applied, in zxid order. Every core gets the same allocation.
+    /// Committed and applied transactions, in zxid order. All cores share the one allocation.
     Batch(Arc<CommitBatch>),
-    /// A local session is created, without a transaction (S15).
-    LocalOpened {
-        /// The requesting connection.
-        connection: ConnectionId,
-        /// The session.
-        session: SessionId,
-        /// Its timeout, milliseconds.
-        timeout_ms: i32,
-    },
-    /// The leader has found the session alive, so its client may get the handshake. Its requests wait for the
-    /// `Resumed` that follows.
-    Revalidated {
-        /// The requesting connection.
-        connection: ConnectionId,
-        /// The session.
-        session: SessionId,
-        /// Its timeout, milliseconds.
-        timeout_ms: i32,
-    },
-    /// The session is alive and the password right. `Revalidated` may precede it.
-    Resumed {
-        /// The requesting connection.
-        connection: ConnectionId,
-        /// The session.
-        session: SessionId,
-        /// Its timeout, milliseconds.
-        timeout_ms: i32,
-    },
+    /// A local session was created, without a transaction (S15).
+    LocalOpened { connection: ConnectionId, session: SessionId, timeout_ms: i32 },
+    /// The leader has confirmed that the session is alive, so its client may get the handshake reply. Its
+    /// requests wait for the `Resumed` that follows.
+    Revalidated { connection: ConnectionId, session: SessionId, timeout_ms: i32 },
+    /// The session is alive and the password is correct. `Revalidated` may precede this.
+    Resumed { connection: ConnectionId, session: SessionId, timeout_ms: i32 },
     /// The session cannot be resumed (C10).
-    Refused {
-        /// The requesting connection.
-        connection: ConnectionId,
-    },
-    /// `sync` is answered.
-    Synced {
-        /// The reply address.
-        reply_to: ReplyAddress,
-    },
-    /// `getEphemerals` is answered.
-    Ephemerals {
-        /// The reply address.
-        reply_to: ReplyAddress,
-        /// The paths.
-        paths: Arc<[Box<str>]>,
-    },
-    /// A write that could not become a transaction (the log's disk is full): answer it with this code.
-    Failed {
-        /// The reply address.
-        reply_to: ReplyAddress,
-        /// The reply's code.
-        code: ErrorCode,
-    },
-    /// Close this connection without a reply.
-    Close {
-        /// The connection to close.
-        connection: ConnectionId,
-        /// Why, for the log line and the counters.
-        reason: CloseReason,
-    },
+    Refused { connection: ConnectionId },
+    /// The answer to `sync`.
+    Synced { reply_to: ReplyAddress },
+    /// The answer to `getEphemerals`.
+    Ephemerals { reply_to: ReplyAddress, paths: Arc<[Box<str>]> },
+    /// A write could not become a transaction, because the log's disk is full. Reply with this code.
+    Failed { reply_to: ReplyAddress, code: ErrorCode },
+    /// Close this connection without a reply. The reason is logged and counted.
+    Close { connection: ConnectionId, reason: CloseReason },
     /// This ensemble member starts serving clients, using this reader.
     Serve(Box<Reader>),
     /// This member has no leader and serves clients that accept read-only mode (S16), using this reader.
     ServeReadOnly(Box<Reader>),
     /// This server is read-only and creates no sessions: reply with error -119 instead (S16).
-    NotReadOnly {
-        /// The requesting connection.
-        connection: ConnectionId,
-    },
+    NotReadOnly { connection: ConnectionId },
     /// A local session has ended, at its client's request (S15).
-    LocalClosed {
-        /// The reply address.
-        reply_to: ReplyAddress,
-        /// The session.
-        session: SessionId,
-    },
+    LocalClosed { reply_to: ReplyAddress, session: SessionId },
     /// This member stops serving: close the clients' connections, refuse new ones, and answer
     /// `Submission::Quiet`.
     StopServing,
-    /// The state advanced while not serving: advance the view, so that old versions can be freed.
+    /// The tree advanced while this server was not serving: advance the view, so that old versions can be
+    /// freed.
     View(Zxid),
     /// The tree was replaced while not serving: use this reader.
     Tree(Box<Reader>),
     /// This core stalled for so long that the pipeline stopped sending it deliveries: close the clients'
     /// connections, and answer `Submission::StartedOver`.
     StartOver,
-    /// Add your rows.
+    /// Add this core's rows to the collector of a four-letter command.
     Gather(Arc<Gather>),
-    /// Your four-letter word has all its rows.
+    /// All cores have added their rows: answer the four-letter command that this core received.
     Gathered(Arc<Gather>),
     /// The server stops: close the listeners and the connections, then end.
     Stop,
@@ -112,13 +63,13 @@ pub enum Delivery {
 /// Why the pipeline wants a connection closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CloseReason {
-    /// The same session came in on another connection (C12). Answered by `Submission::Closed`.
+    /// The session was resumed on another connection (C12). Answered by `Submission::Closed`.
     SessionMoved,
     /// The session cannot be created, because the log's disk is full.
     NoSpace,
-    /// A session of the whole ensemble, and this server is read-only (S16).
+    /// The session is global, and this server is read-only (S16).
     ReadOnly,
-    /// A session that only this server knew has expired (S15).
+    /// A local session has expired (S15).
     LocalExpired,
     /// The session was considered ended but still exists: the client must retry.
     Undecided,
@@ -148,23 +99,19 @@ pub struct CommitBatch {
 }
 
 impl CommitBatch {
-    /// The view that a core has when it has walked the whole batch.
-    ///
-    /// # Panics
-    /// If the batch is empty, which the pipeline never sends.
+    /// The zxid of the last transaction: a core's view after it has handled the whole batch.
     #[inline]
     pub fn through(&self) -> Zxid {
         self.steps.last().expect("a commit batch is never empty").zxid
     }
 }
 
-/// One transaction, in the order in which a client core must process it: the events of `changes`, then `answer`, then the reads
-/// that waited for it, at view `zxid`.
+/// One transaction. A client core must fire the watches for `changes`, then send `answer`, and then answer
+/// the reads that waited for it, at view `zxid`.
 #[derive(Debug)]
 pub struct Step {
-    /// Place in the order.
     pub zxid: Zxid,
-    /// The changes, for the watches.
+    /// The changes that may fire watches.
     pub changes: Changes,
     /// The answer for the requester, if the request came from a client of this server.
     pub answer: Option<(ReplyAddress, Answer)>,

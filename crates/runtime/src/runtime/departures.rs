@@ -13,8 +13,9 @@ use hashbrown::HashMap;
 use std::{mem, net::SocketAddr, sync::Mutex};
 use zkfast_wire::SessionId;
 
-/// The entries of one generation, which fill a table of 8,192 slots. Two generations take at most 4 MiB.
-const GENERATION: usize = 7168;
+/// The most entries in each of the two [`Generations`]. They fill a table of 8,192 slots, and both tables
+/// take at most 4 MiB.
+const GENERATION_ENTRIES: usize = 7168;
 
 /// Clients choose their names, so longer ones are cut.
 const USER_BYTES_MAX: usize = 160;
@@ -24,13 +25,13 @@ const USER_BYTES_MAX: usize = 160;
 pub struct EndedConnection {
     pub connection: ConnectionId,
     pub peer: SocketAddr,
-    /// Without secrets, white space and control characters.
+    /// The client's name, without secrets, white space and control characters.
     pub user: String,
     pub timeout_ms: i32,
     /// Milliseconds of the server's clock.
     pub last_packet_ms: u64,
     pub ended_ms: u64,
-    /// Its key in the metric `client_disconnects`.
+    /// Why it ended: a label of the metric `client_disconnects`.
     pub reason: &'static str,
 }
 
@@ -45,6 +46,7 @@ enum Entry {
 #[derive(Debug, Default)]
 pub struct Departures(Mutex<Generations>);
 
+/// A bounded map. When `young` is full, it replaces `old`, whose entries are dropped.
 #[derive(Debug, Default)]
 struct Generations {
     young: HashMap<SessionId, Entry>,
@@ -57,7 +59,7 @@ impl Generations {
     }
 
     fn insert(&mut self, session: SessionId, entry: Entry) {
-        if self.young.len() == GENERATION {
+        if self.young.len() == GENERATION_ENTRIES {
             self.old = mem::take(&mut self.young);
         }
         self.young.insert(session, entry);
@@ -72,7 +74,7 @@ impl Departures {
         }
     }
 
-    /// The pipeline has applied the expiry of `session`, which has this `connection` here.
+    /// The pipeline has applied the expiry of `session`. `connection` is its open connection to this server.
     pub fn session_expired(&self, session: SessionId, connection: Option<ConnectionId>, now_ms: u64) {
         if let Some(departure) = self.expire(session, connection) {
             report(session, &departure, now_ms);
@@ -84,7 +86,7 @@ impl Departures {
         locked(&self.0).remove(session);
     }
 
-    /// Returns the departure if its session has expired already.
+    /// Records an ended connection. If its session has already expired, returns it for logging instead.
     fn note(
         &self,
         session: SessionId,
@@ -103,7 +105,7 @@ impl Departures {
         None
     }
 
-    /// Returns the session's last connection if that has ended already.
+    /// Records an expiry. If the session's last connection has already ended, returns it for logging instead.
     fn expire(&self, session: SessionId, connection: Option<ConnectionId>) -> Option<EndedConnection> {
         let mut entries = locked(&self.0);
         match entries.remove(session) {
@@ -161,35 +163,38 @@ mod tests {
         }
     }
 
-    /// Danger: a silent connection is closed just when its session expires, and the line is lost or doubled.
+    /// Danger: an idle connection is closed just when its session expires, and is logged twice or not at all.
     #[test]
     fn last_connection_is_reported_once_in_any_order() {
-        let all = Departures::default();
+        let departures = Departures::default();
         for known in [None, Some(connection(1))] {
-            assert!(all.note(SESSION, departure(1), true).is_none());
-            assert!(all.expire(SESSION, known).is_some() && all.expire(SESSION, None).is_none());
+            assert!(departures.note(SESSION, departure(1), true).is_none());
+            assert!(
+                departures.expire(SESSION, known).is_some() && departures.expire(SESSION, None).is_none()
+            );
         }
         // The client has reconnected.
-        all.note(SESSION, departure(1), true);
-        assert!(all.expire(SESSION, Some(connection(2))).is_none());
-        assert!(all.note(SESSION, departure(3), true).is_none());
-        assert!(all.note(SESSION, departure(2), false).is_some());
+        departures.note(SESSION, departure(1), true);
+        assert!(departures.expire(SESSION, Some(connection(2))).is_none());
+        assert!(departures.note(SESSION, departure(3), true).is_none());
+        assert!(departures.note(SESSION, departure(2), false).is_some());
 
-        all.note(SESSION, departure(1), true);
-        all.session_closed(SESSION);
-        assert!(all.expire(SESSION, None).is_none());
+        departures.note(SESSION, departure(1), true);
+        departures.session_closed(SESSION);
+        assert!(departures.expire(SESSION, None).is_none());
     }
 
-    /// Danger: sessions that go on elsewhere, or long names, fill the memory.
+    /// Danger: sessions that continue on other servers, or long names, fill the memory.
     #[test]
     fn only_the_newest_departures_are_kept() {
-        let all = Departures::default();
+        let departures = Departures::default();
         for session in 0..50_000 {
-            all.note(SessionId(session), departure(1), true);
+            departures.note(SessionId(session), departure(1), true);
         }
-        let kept =
-            Vec::from_iter((0..50_000).rev().map_while(|session| all.expire(SessionId(session), None)));
-        assert!((GENERATION..=2 * GENERATION).contains(&kept.len()), "{}", kept.len());
+        let kept = Vec::from_iter(
+            (0..50_000).rev().map_while(|session| departures.expire(SessionId(session), None)),
+        );
+        assert!((GENERATION_ENTRIES..=2 * GENERATION_ENTRIES).contains(&kept.len()), "{}", kept.len());
         assert!(kept.iter().all(|one| one.user.capacity() <= USER_BYTES_MAX));
     }
 }

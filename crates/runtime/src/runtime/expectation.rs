@@ -1,9 +1,9 @@
 //! Decides whether a core should busy-poll briefly before it sleeps.
 //!
-//! Sleeping and waking costs two context switches and, on an idle CPU, an interrupt. With one closed-loop client that is 25 % of
-//! the time between two flushes for writes, and 50 % of the time between two requests for reads. So after several short waits the
-//! core polls instead; one unsuccessful poll ends that. A lightly loaded server never polls, and a busy one never waits. Pure:
-//! the caller supplies the wait durations.
+//! Sleeping and waking costs two context switches and, on an idle CPU, an interrupt. For one client that
+//! waits for each reply, that is 25 % of the time between two flushes for writes, and 50 % of the time
+//! between two reads. So a core polls after several short waits, until one poll finds nothing. A lightly
+//! loaded server never polls, and a busy one never waits. The caller measures the waits.
 
 /// The longest poll, in nanoseconds: the time from a reply to the next request for a client on the same machine or switch.
 pub const POLL_NS_MAX: u64 = 60_000;
@@ -14,7 +14,7 @@ const SHORT_WAIT_NS_MAX: u64 = 100_000;
 /// The number of consecutive short waits after which a core polls: enough to rule out chance, few enough to cost nothing.
 const SHORT_WAITS: u32 = 4;
 
-/// How soon work is expected.
+/// Predicts from the last waits whether work will arrive soon.
 #[derive(Debug, Default)]
 pub struct Expectation {
     short_waits: u32,

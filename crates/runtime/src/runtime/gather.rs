@@ -3,8 +3,8 @@
 //!
 //! The thread that receives the command creates the collector. That is a client core, or the AdminServer,
 //! which passes it to a client core. The pipeline adds its own data and sends the collector to every core.
-//! Each core adds its rows, and the last one sends the collector back. So no core reads another core's
-//! tables.
+//! Each core adds its *rows*, the entries of the list, and the last core sends the collector back. So no core
+//! reads another core's tables.
 
 use super::{reply_address::ConnectionId, session_scan::OperatorTask};
 use crate::metrics::{
@@ -20,16 +20,14 @@ use std::sync::{
 };
 use zkfast_wire::Zxid;
 
-/// The rows that a core adds.
+/// The collected lists, except the watches. A client core fills only `connections`.
 #[derive(Clone, Debug, Default)]
 pub struct Rows {
-    /// Its connections.
     pub connections: Vec<ConnectionStatus>,
-    /// The pipeline's session data.
     pub sessions_dump: SessionsDump,
-    /// The digests that the pipeline remembers.
+    /// The pipeline's recent digests of the tree.
     pub digests: Vec<(Zxid, i64)>,
-    /// Quotas by the first name of their paths.
+    /// Quotas by the first component of their paths.
     pub quotas: Vec<QuotaStatus>,
 }
 
@@ -37,7 +35,7 @@ pub struct Rows {
 pub enum Inquirer {
     /// A client, over a connection of a client core.
     Connection(ConnectionId),
-    /// Another thread, which holds the collector too, and is woken by this.
+    /// Another thread, which also holds the collector. The function wakes it.
     Thread(Box<dyn Fn() + Send + Sync>),
 }
 
@@ -50,12 +48,13 @@ impl fmt::Debug for Inquirer {
     }
 }
 
-/// The collector.
+/// The collector for one command.
 #[derive(Debug)]
 pub struct Gather {
     word: Word,
     inquirer: Inquirer,
     task: Option<OperatorTask>,
+    /// The number of cores that have not added their rows yet.
     missing: AtomicUsize,
     omitted_ephemerals: AtomicUsize,
     /// The memory that the listing may still take. Negative once it is truncated.
@@ -65,10 +64,7 @@ pub struct Gather {
 }
 
 impl Gather {
-    /// An empty collector for `cores` client cores.
-    ///
-    /// # Panics
-    /// If there are no cores: the collector would never come back.
+    /// An empty collector for `cores` client cores. Panics if there are none, since it would never return.
     pub fn new(word: Word, inquirer: Inquirer, cores: usize) -> Self {
         assert!(cores > 0, "somebody must add the last rows");
         Self {
@@ -83,7 +79,7 @@ impl Gather {
         }
     }
 
-    /// Has the cores carry out `task` in place of the word.
+    /// Makes the cores carry out `task` instead of the word.
     pub fn with_task(self, task: Option<OperatorTask>) -> Self {
         Self { task, ..self }
     }
@@ -92,17 +88,15 @@ impl Gather {
         self.task.as_ref()
     }
 
-    /// The requested word.
     pub fn word(&self) -> Word {
         self.word
     }
 
-    /// The requester.
     pub fn inquirer(&self) -> &Inquirer {
         &self.inquirer
     }
 
-    /// Adds the pipeline's session data, for `dump`, before it hands the collector round.
+    /// Adds the pipeline's session data for `dump`, before the collector goes to the cores.
     pub fn add_sessions(&self, dump: SessionsDump) {
         locked(&self.rows).sessions_dump = dump;
     }
@@ -112,7 +106,8 @@ impl Gather {
         self.left_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Whether rows of `bytes` still fit. A row is held here, sorted or as JSON, and in a text buffer that grows by doubling.
+    /// Reserves memory for rows of `bytes`, and returns whether they fit. They count 4 times: here, sorted or
+    /// as JSON, and in a text buffer that grows by doubling.
     pub fn take_bytes(&self, bytes: usize) -> bool {
         let bytes = 4 * bytes as isize;
         self.left_bytes.fetch_sub(bytes, Ordering::Relaxed) >= bytes
@@ -142,7 +137,7 @@ impl Gather {
         locked(&self.rows).quotas = quotas;
     }
 
-    /// Adds the digests that the pipeline remembers, for `hash`, before it hands the collector round.
+    /// Adds the pipeline's digests for `hash`, before the collector goes to the cores.
     pub fn add_digests(&self, digests: Vec<(Zxid, i64)>) {
         locked(&self.rows).digests = digests;
     }
@@ -157,7 +152,7 @@ impl Gather {
         std::mem::take(&mut locked(&self.watches))
     }
 
-    /// The number of lines in its answer, roughly.
+    /// The approximate number of lines in the answer.
     pub fn row_count(&self) -> usize {
         let rows = locked(&self.rows);
         let dump = &rows.sessions_dump;
@@ -173,7 +168,8 @@ impl Gather {
         matches!(this.inquirer, Inquirer::Thread(_)) && Arc::strong_count(this) == 1
     }
 
-    /// Adds a core's rows; each core calls this exactly once. True for the last, which then sends the collector back.
+    /// Adds a core's rows. Each core calls this exactly once. Returns true to the last core, which then sends
+    /// the collector back.
     pub fn add(&self, mut rows: Rows) -> bool {
         locked(&self.rows).connections.append(&mut rows.connections);
         self.missing.fetch_sub(1, Ordering::AcqRel) == 1
@@ -193,20 +189,27 @@ impl Gather {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_last_core_sends_back_the_rows_of_all() {
-        let origin = ConnectionId { core: 1, slot: 2, generation: 3 };
-        let gather = Gather::new(Word::Cons, Inquirer::Connection(origin), 3);
-        for core in 1..=3 {
-            let connection = ConnectionStatus {
-                peer: ([10, 0, 0, 1], core).into(),
+    impl ConnectionStatus {
+        /// A connection from this port, without traffic or a session.
+        pub(crate) fn unused(port: u16) -> Self {
+            Self {
+                peer: ([127, 0, 0, 1], port).into(),
                 interest: 0,
                 outstanding: 0,
                 received: 0,
                 sent: 0,
                 is_secure: false,
                 session: None,
-            };
+            }
+        }
+    }
+
+    #[test]
+    fn the_last_core_sends_back_the_rows_of_all() {
+        let origin = ConnectionId { core: 1, slot: 2, generation: 3 };
+        let gather = Gather::new(Word::Cons, Inquirer::Connection(origin), 3);
+        for core in 1..=3 {
+            let connection = ConnectionStatus::unused(core);
             assert_eq!(gather.add(Rows { connections: vec![connection], ..Rows::default() }), core == 3);
         }
         let mut status = StatusSnapshot::default();

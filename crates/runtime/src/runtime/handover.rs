@@ -1,4 +1,5 @@
-//! An operator's request that the leader hand over: from the AdminServer to the pipeline, and the outcome back.
+//! Carries an operator's request for a leader handover from the AdminServer to the pipeline, and the result
+//! back.
 
 use crate::metrics::mutex::locked;
 use std::sync::Mutex;
@@ -21,10 +22,10 @@ pub enum HandoverError {
     Failed,
 }
 
-/// Receives the new leader.
+/// Called with the new leader, or with the reason why there is none.
 pub type HandoverReply = Box<dyn FnOnce(Result<ServerId, HandoverError>) + Send>;
 
-/// Requests that wait for the pipeline at most. It takes them every 50 ms.
+/// The most requests that can wait. The pipeline takes them every 50 ms.
 const REQUESTS_MAX: usize = 64;
 
 /// The requests that the pipeline has not taken yet.
@@ -32,7 +33,7 @@ const REQUESTS_MAX: usize = 64;
 pub struct HandoverRequests(Mutex<Vec<HandoverReply>>);
 
 impl HandoverRequests {
-    /// Beyond the bound `reply` is dropped without a call.
+    /// Queues a request. If `REQUESTS_MAX` are waiting, `reply` is dropped without being called.
     pub fn push(&self, reply: HandoverReply) {
         let mut requests = locked(&self.0);
         if requests.len() < REQUESTS_MAX {

@@ -14,16 +14,16 @@ pub enum Inquiry {
     Connection(Arc<LocalConnection>),
 }
 
-/// A client's connection whose other end is in this process.
+/// A client connection whose other end is in this process: the AdminServer acts for an HTTP client.
 #[derive(Debug)]
 pub struct LocalConnection {
-    /// The server's end, which does not block.
+    /// The server's end, in non-blocking mode.
     pub socket: OwnedFd,
     /// The address of the remote client.
     pub peer: SocketAddr,
     /// The subject of the client's certificate.
     pub subject: Option<String>,
-    /// Whether the connection acts with the local login. ACLs, connection limits and `enforce.auth.schemes`
-    /// do not apply then.
+    /// Whether the connection has the *local login*, with which operators on this host act as the super user.
+    /// ACLs, connection limits and `enforce.auth.schemes` do not apply then.
     pub is_operator: bool,
 }

@@ -1,23 +1,22 @@
-//! Lanes: bounded queues between two cores, and the doorbell that wakes a sleeping one.
+//! Lanes: bounded queues between two cores, and the doorbell that wakes a sleeping consumer.
 //!
-//! glommio's own cross-executor channel lost wake-ups in measurement (docs/internals/design-decisions.md, "Lanes"), so the wake-ups are ours.
-//! A lane is crossbeam's queue of `slots` values with one producer and one consumer; the producer may take back values that a stalled
-//! consumer has left. A [`Doorbell`] belongs to the core that sleeps, whatever the number of lanes that lead to it: one flag,
-//! and an eventfd among those that the core's epoll instance watches. The producer makes that system call only if the flag
-//! shows that the consumer sleeps.
+//! A lane is crossbeam's queue with one producer and one consumer. A [`Doorbell`], or *bell*, is a flag and
+//! an eventfd in the consumer's epoll instance. To *ring* it is to write to the eventfd, which a producer
+//! does only if the flag shows that the consumer sleeps. A core has one bell for all lanes that lead to it.
+//! glommio's channel is not used, because it lost wake-ups (docs/internals/design-decisions.md, "Lanes").
 //!
-//! Why no wake-up is lost. The consumer: (1) sets `asleep`, (2) fence, (3) looks into its lanes once more, (4) sleeps
-//! only if they are empty. The producer: (a) pushes, (b) fence, (c) reads `asleep`. With both fences sequentially
-//! consistent, either (3) sees the push of (a), or (c) sees the flag of (1). There is no third order.
+//! No wake-up is lost. The consumer (1) sets `asleep`, (2) fences, (3) checks its lanes again, and (4) sleeps
+//! only if they are empty. The producer (a) pushes, (b) fences and (c) reads `asleep`. Both fences are
+//! sequentially consistent, so either (3) sees the push of (a), or (c) sees the flag of (1).
 //!
-//! A producer may signal that it *owes* the lane something: a value that others have got already, or one for which there was no
-//! space. A consumer that sees this signal is woken when nothing is owed any more.
+//! A producer *owes* a lane a value that it has not pushed yet: one that other lanes already have, or one
+//! that did not fit. It *pays* by pushing them all. A consumer that has seen this *debt* is then woken.
 //!
 //! A consumer *dozes* if another event will wake it soon. A producer may then leave it asleep for values that
 //! can wait until that event. The consumer clears this flag before (2), and the producer reads it after (b).
 //!
-//! The eventfd is watched edge-triggered and never read: each write wakes once, and its count of 64 bits does not run
-//! full. So a wake-up costs one system call on either side.
+//! The eventfd is edge-triggered and never read: each write wakes once, and its 64-bit counter does not
+//! overflow. So a wake-up costs one system call on either side.
 //!
 //! `tests/loom` compiles this file with its own atomics and queue, so it must import nothing from the server.
 
@@ -43,7 +42,7 @@ use std::{
     time::Duration,
 };
 
-/// The ringing side of a core's bell; cheap to clone, one for each core that may wake it.
+/// The producer's side of a core's bell. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Doorbell {
     shared: Arc<BellShared>,
@@ -54,17 +53,17 @@ struct BellShared {
     asleep: AtomicBool,
     dozes: AtomicBool,
     rings: AtomicU64,
-    /// None where no thread sleeps: [`mute_doorbell`].
+    /// `None` in simulations, where no thread sleeps.
     event: Option<OwnedFd>,
 }
 
-/// The sleeping side: for a core that waits in an epoll instance of its own, among other things for its bell.
+/// The consumer's side of a bell, for a core whose epoll instance also watches other descriptors.
 #[derive(Debug)]
 pub struct BellEnd {
     doorbell: Doorbell,
 }
 
-/// The sleeping side of a thread that waits for nothing but its bell.
+/// The consumer's side of a bell, for a thread that waits for nothing else.
 #[derive(Debug)]
 pub struct Sleeper {
     bell: BellEnd,
@@ -84,10 +83,7 @@ impl Drop for Asleep<'_> {
     }
 }
 
-/// Makes a bell.
-///
-/// # Errors
-/// If the process has no file descriptors left.
+/// Creates both sides of a bell. Fails if the process has no file descriptors left.
 pub fn doorbell() -> io::Result<(Doorbell, BellEnd)> {
     Ok(bell_of(Some(eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?)))
 }
@@ -115,6 +111,7 @@ impl Doorbell {
         self.ring_for(|| false);
     }
 
+    /// Wakes a sleeping core, unless it dozes and `can_wait` returns true.
     #[inline]
     fn ring_for(&self, can_wait: impl FnOnce() -> bool) {
         fence(Ordering::SeqCst);
@@ -139,12 +136,12 @@ impl Doorbell {
         let _ = rustix::io::write(event, &1u64.to_ne_bytes());
     }
 
-    /// System calls made to wake the core, since start.
+    /// The number of system calls that were made to wake the core.
     pub fn rings(&self) -> u64 {
         self.shared.rings.load(Ordering::Relaxed)
     }
 
-    /// The eventfd to which 1 is added to wake the sleeper: for the kernel to write to when a flush completes.
+    /// The bell's eventfd, to which the kernel writes when a flush completes.
     pub fn wake_fd(&self) -> RawFd {
         self.shared.event.as_ref().map_or(-1, AsRawFd::as_raw_fd)
     }
@@ -157,15 +154,11 @@ impl AsFd for BellEnd {
 }
 
 impl BellEnd {
-    /// The ringing side of this bell.
     pub fn doorbell(&self) -> Doorbell {
         self.doorbell.clone()
     }
 
-    /// Has `epoll` report each ring of this bell as an event with `data`; there is nothing to be read.
-    ///
-    /// # Errors
-    /// If the kernel has no space for another watched descriptor (`fs.epoll.max_user_watches`).
+    /// Makes `epoll` report each ring as an event with `data`. Fails at `fs.epoll.max_user_watches`.
     pub fn watch_in(&self, epoll: impl AsFd, data: u64) -> io::Result<()> {
         let flags = epoll::EventFlags::IN | epoll::EventFlags::ET;
         Ok(epoll::add(epoll, self, epoll::EventData::new_u64(data), flags)?)
@@ -194,10 +187,7 @@ impl BellEnd {
         self.doorbell.shared.asleep.load(Ordering::Relaxed)
     }
 
-    /// For a thread that waits for nothing else.
-    ///
-    /// # Errors
-    /// If the process has no file descriptors left.
+    /// Gives the bell its own epoll instance. Fails if the process has no file descriptors left.
     pub fn into_sleeper(self) -> io::Result<Sleeper> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         self.watch_in(&epoll, 0)?;
@@ -206,22 +196,17 @@ impl BellEnd {
 }
 
 impl Sleeper {
-    /// The ringing side of this bell.
     pub fn doorbell(&self) -> Doorbell {
         self.bell.doorbell()
     }
 
-    /// See [`BellEnd::set_dozing`].
     #[inline]
     pub fn set_dozing(&self, dozes: bool) {
         self.bell.set_dozing(dozes);
     }
 
-    /// Sleeps until the bell rings, for at most `limit`, unless `is_idle` returns false after the sleep flag is set. May return
-    /// spuriously; callers loop.
-    ///
-    /// # Panics
-    /// If the kernel refuses to wait, which no state of this process explains.
+    /// Sleeps until the bell rings, for at most `limit`, unless `is_idle` returns false after the sleep flag
+    /// is set. May return spuriously, so callers loop. Panics if `epoll_wait` fails, which should not happen.
     pub fn sleep(&self, limit: Duration, is_idle: impl FnOnce() -> bool) {
         let Some(_asleep) = self.bell.fall_asleep(is_idle) else { return };
         let mut events = [const { std::mem::MaybeUninit::uninit() }; 1];
@@ -238,7 +223,7 @@ pub fn timespec(duration: Duration) -> Timespec {
     Timespec::try_from(duration).unwrap_or(Timespec { tv_sec: i64::MAX, tv_nsec: 0 })
 }
 
-/// Bits of a lane's debt: the producer owes something, and the consumer has seen that.
+/// The bits of `debt`: the producer owes a value, and the consumer waits for it.
 const OWED: u8 = 1;
 const AWAITED: u8 = 2;
 
@@ -257,7 +242,7 @@ pub struct LaneReceiver<T> {
     debt: Arc<CachePadded<AtomicU8>>,
 }
 
-/// Makes a lane of `slots` values to the core that owns `doorbell`.
+/// Creates a lane of `slots` values to the core that owns `doorbell`.
 pub fn lane<T>(slots: usize, doorbell: Doorbell) -> (LaneSender<T>, LaneReceiver<T>) {
     let (queue, debt) = (Arc::new(ArrayQueue::new(slots)), Arc::default());
     (
@@ -267,15 +252,12 @@ pub fn lane<T>(slots: usize, doorbell: Doorbell) -> (LaneSender<T>, LaneReceiver
 }
 
 impl<T> LaneSender<T> {
-    /// Adds a value without waking anybody.
-    ///
-    /// # Errors
-    /// Gives the value back if the lane is full.
+    /// Adds a value without waking the consumer. Returns the value if the lane is full.
     pub fn push(&self, value: T) -> Result<(), T> {
         self.queue.push(value)
     }
 
-    /// Wakes the consumer if it sleeps. Once a turn, after the pushes.
+    /// Wakes the consumer if it sleeps. Call this once a turn, after the pushes.
     pub fn ring(&self) {
         self.doorbell.ring();
     }
@@ -300,22 +282,20 @@ impl<T> LaneSender<T> {
         }
     }
 
-    /// Values that wait.
     pub fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// Whether nothing waits.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// Takes the oldest value back, for a consumer that will not take it.
+    /// Removes the oldest value, which a stalled consumer has left.
     pub fn take_back(&self) -> Option<T> {
         self.queue.pop()
     }
 
-    /// Counts the values that wait, from any thread and without a lock.
+    /// Returns a function that gives the lane's length, from any thread and without a lock.
     pub fn watch(&self) -> impl Fn() -> usize + Send + Sync + 'static
     where
         T: Send + 'static,
@@ -324,7 +304,7 @@ impl<T> LaneSender<T> {
         move || queue.len()
     }
 
-    /// Free slots.
+    /// The number of free slots.
     pub fn room(&self) -> usize {
         self.queue.capacity() - self.queue.len()
     }
@@ -336,18 +316,16 @@ impl<T> LaneSender<T> {
 }
 
 impl<T> LaneReceiver<T> {
-    /// Whether the producer owes nothing. If it does, the bell rings when it has paid.
+    /// Whether the producer owes nothing. Otherwise the bell rings when the producer has paid.
     pub fn is_whole(&self) -> bool {
         self.debt.load(Ordering::SeqCst) & OWED == 0
             || self.debt.fetch_or(AWAITED, Ordering::AcqRel) & OWED == 0
     }
 
-    /// The oldest value.
     pub fn pop(&self) -> Option<T> {
         self.queue.pop()
     }
 
-    /// Whether nothing waits.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
@@ -396,9 +374,9 @@ mod tests {
         }
     }
 
-    /// Danger: a value is pushed just as the consumer falls asleep, and nobody ever wakes it (seen with glommio's own
-    /// channel). Two threads play a long ping-pong of random bursts, so that each falls asleep all the time; a lost
-    /// wake-up hangs the test, which the runner's limit turns into a failure.
+    /// Danger: a value is pushed just as the consumer falls asleep, and the consumer is never woken (seen
+    /// with glommio's channel). Two threads exchange random bursts, so that each falls asleep very often. A
+    /// lost wake-up hangs the test, which the runner's time limit turns into a failure.
     #[test]
     fn no_wake_up_is_lost() {
         const ROUNDS: u64 = 20_000;
@@ -447,8 +425,8 @@ mod tests {
         echo.join().unwrap();
     }
 
-    /// Danger: the value came between the consumer's last look and its flag, so nobody rang. The look after the flag
-    /// is what finds it; without that look this test hangs.
+    /// Danger: a value arrives after the consumer's last check and before its flag, so the bell does not
+    /// ring. Without the second check, after the flag, this test hangs.
     #[test]
     fn push_before_the_sleep_flag_is_found_by_the_recheck() {
         let (bell, end) = doorbell().unwrap();
@@ -459,8 +437,8 @@ mod tests {
         end.into_sleeper().unwrap().sleep(FOR_EVER, || receiver.is_empty());
     }
 
-    /// Danger: the value comes after the consumer's second look, just as it falls asleep. Then the flag is up, and the
-    /// producer must ring; without the flag this test hangs.
+    /// Danger: a value arrives after the consumer's second check, just as it falls asleep. The flag is set
+    /// then, so the producer must ring. Without the flag, this test hangs.
     #[test]
     fn push_after_the_recheck_wakes_the_consumer() {
         let (bell, end) = doorbell().unwrap();

@@ -19,10 +19,11 @@ use zkfast_wire::Epoch;
 const HEARTBEATS_PER_TIMEOUT: u64 = 8;
 const SWEEPS_PER_TIMEOUT: u64 = 16;
 
-/// Shortest time between two heartbeats, milliseconds. It suits session timeouts from 200 ms on.
+/// The shortest time between two heartbeats, in milliseconds. It suits session timeouts of 200 ms or more.
 const HEARTBEAT_MS_MIN: u64 = 25;
 
-/// Shortest and longest time between two sweeps of a client core, milliseconds.
+/// The shortest and longest time between two *sweeps*, in which a client core checks its connections'
+/// timeouts.
 const SWEEP_MS_MIN: u64 = 10;
 const SWEEP_MS_MAX: u64 = 500;
 
@@ -50,12 +51,13 @@ impl Default for Lease {
 }
 
 impl Lease {
-    /// The lease of a server that grants no session timeout below this, milliseconds. It has no limit until it is renewed.
+    /// The lease of a server with this `minSessionTimeout`. It is unlimited until the first `renew`.
     pub fn new(shortest_timeout_ms: u32) -> Self {
         Self { shortest_timeout_ms: Some(shortest_timeout_ms.into()), ..Self::default() }
     }
 
-    /// The lease started at this time, milliseconds of the server's clock; `None` if there is none.
+    /// Sets the start of the lease, in milliseconds of the server's clock. `None` means that there is no
+    /// lease.
     #[inline]
     pub fn renew(&self, start_ms: Option<u64>) {
         self.start_ms.store(start_ms.unwrap_or(NONE), Ordering::Relaxed);
@@ -72,12 +74,13 @@ impl Lease {
         self.epoch.store(epoch.0, Ordering::Relaxed);
     }
 
-    /// No other server can expire the sessions that are served here, until the next [`renew`](Self::renew).
+    /// Makes the lease unlimited until the next [`renew`](Self::renew): no other server can expire a session.
     pub fn stand_alone(&self) {
         self.start_ms.store(UNLIMITED, Ordering::Relaxed);
     }
 
-    /// Whether a session with this timeout, milliseconds, may expire elsewhere soon, so that its client must be disconnected.
+    /// Whether a session with this timeout may soon expire elsewhere, so that its client must be
+    /// disconnected.
     #[inline]
     pub fn is_over(&self, now_ms: u64, timeout_ms: i32) -> bool {
         let start_ms = self.start_ms.load(Ordering::Relaxed);
@@ -85,7 +88,7 @@ impl Lease {
             || now_ms.saturating_sub(start_ms) >= (u64::from(timeout_ms.unsigned_abs()) / 2).max(1)
     }
 
-    /// Whether the lease is `age_ms` old, and too old for the shortest session.
+    /// Whether the lease is at least `age_ms` old, and also over for the shortest possible session.
     #[inline]
     pub fn is_stale(&self, now_ms: u64, tick_ms: u32, age_ms: u64) -> bool {
         self.is_over(now_ms, self.shortest_timeout_ms(tick_ms).max(2 * age_ms).try_into().unwrap_or(i32::MAX))
@@ -118,7 +121,7 @@ mod tests {
 
     /// Danger: a client still appears to hold a lock that another client has acquired, or a standalone server disconnects it.
     #[test]
-    fn a_lease_lasts_half_a_sessions_timeout() {
+    fn lease_lasts_half_of_the_session_timeout() {
         let lease = Lease::default();
         assert!(!lease.is_over(u64::MAX, 4000), "a standalone server");
         lease.renew(None);

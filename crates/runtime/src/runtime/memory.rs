@@ -1,14 +1,14 @@
 //! Prefaults the tree's memory, and returns free memory to the kernel.
 //!
-//! The first touch of fresh memory is a page fault, and the kernel clears a huge page in it: 0.1 ms on bare metal, 5 to 7
-//! ms on a virtual machine whose host has to find the memory first. The pipeline would stall on it, every few thousand
-//! creates. So the tree's heap maps its next region early, and a thread touches it. If the pipeline gets
-//! there first, it takes the fault itself; nothing else depends on the thread.
+//! The first access to fresh memory is a page fault, in which the kernel clears a huge page. That takes 0.1
+//! ms on bare metal, and 5 to 7 ms in a virtual machine whose host must find the memory first. It would stall
+//! the pipeline every few thousand creates. So the tree's heap maps its next 2 MiB, a *stretch*, early, and a
+//! thread prefaults it. If the pipeline gets there first, it takes the fault itself.
 //!
 //! Buffers and large values come from mimalloc. Their memory is needed again soon, so mimalloc keeps it for
 //! 4 s before the kernel gets it back. Otherwise the same pages are cleared again and again.
 //!
-//! `unsafe` here: calls of madvise, with addresses that may belong to anybody, and of the allocator.
+//! The `unsafe` code here calls the allocator, and calls madvise on addresses that it may not own.
 
 use super::placement::Everywhere;
 use crate::memory::gauge::address_space_limit;
@@ -25,10 +25,10 @@ use std::{
 };
 use zkfast_tree::GrowthListener;
 
-/// Whether another program owns the process, and with it the allocator and the heap.
+/// Whether the server is embedded in a *host* program, which then owns the allocator and the heap.
 static IS_EMBEDDED: AtomicBool = AtomicBool::new(false);
 
-/// From now on no allocator option is set, and the kernel gets no advice about the heap.
+/// For an embedded server: from now on, sets no allocator option and gives the kernel no advice on the heap.
 pub fn leave_to_host() {
     IS_EMBEDDED.store(true, Ordering::Relaxed);
 }
@@ -41,20 +41,18 @@ pub fn is_left_to_host() -> bool {
 
 /// Starts the thread that prefaults memory, and returns the listener for the tree. The thread sleeps until
 /// the tree grows. It ends at once if huge pages are disabled.
-///
-/// # Errors
-/// If the thread cannot be created.
 pub fn start_prefault_thread() -> io::Result<GrowthListener> {
     let newest = Arc::new(AtomicUsize::new(0));
     let shared = Arc::clone(&newest);
-    let thread = Everywhere::like_this_thread().spawn("memory", move || work(&shared))?.thread().clone();
+    let thread =
+        Everywhere::like_this_thread().spawn("memory", move || prefault_loop(&shared))?.thread().clone();
     Ok(GrowthListener::new(move |stretch| {
         newest.store(stretch, Ordering::Relaxed);
         thread.unpark();
     }))
 }
 
-fn work(newest: &AtomicUsize) {
+fn prefault_loop(newest: &AtomicUsize) {
     // Small pages fault quickly, and a server without huge pages has no memory to spare.
     if rustix::thread::transparent_huge_pages_are_disabled() == Ok(true) {
         return;
@@ -63,23 +61,23 @@ fn work(newest: &AtomicUsize) {
     loop {
         match newest.swap(0, Ordering::Relaxed) {
             0 => thread::park(),
-            stretch => _ = touch(stretch),
+            stretch => _ = prefault(stretch),
         }
     }
 }
 
 /// Prefaults a stretch, and returns whether that worked. It fails for unmapped or read-only addresses, and
 /// before Linux 5.14.
-fn touch(stretch: usize) -> bool {
+fn prefault(stretch: usize) -> bool {
     let start: *mut c_void = std::ptr::without_provenance_mut(stretch * GrowthListener::STRETCH_BYTES);
-    // SAFETY: this advice changes no byte and no mapping: it does what a write would do that leaves everything as it is,
-    // and fails where that write would. So it is harmless whomever the addresses belong to, now or meanwhile.
+    // SAFETY: this advice changes no byte and no mapping. It acts like a write of the existing contents, and
+    // fails where such a write would. So it is harmless whoever owns the addresses, now or meanwhile.
     unsafe { madvise(start, GrowthListener::STRETCH_BYTES, Advice::LinuxPopulateWrite) }.is_ok()
 }
 
-/// For a thread that lives long and keeps little. The allocator gives each thread memory of its own, and the kernel a huge page
-/// at its first touch: 2 MiB for a few hundred bytes. This takes that page apart, and Linux from 6.12 on keeps only the pieces
-/// that are not all zeros.
+/// Reduces the memory of a long-lived thread that allocates little. The allocator gives each thread its own
+/// memory, which the kernel backs with a huge page: 2 MiB for a few hundred bytes. This splits that page, and
+/// Linux 6.12 and later then keep only the parts that are not all zeros.
 pub fn stay_small() {
     const BYTES: usize = GrowthListener::STRETCH_BYTES;
     if is_left_to_host() {
@@ -87,7 +85,8 @@ pub fn stay_small() {
     }
     let own = std::hint::black_box(Box::new(0_u8));
     let start: *mut c_void = std::ptr::without_provenance_mut((&raw const *own).addr() / BYTES * BYTES);
-    // The first advice keeps the kernel from joining the pieces again; the second, being about a part of a huge page, splits it.
+    // The first advice keeps the kernel from joining the parts again. The second covers half of the huge
+    // page, and so splits it.
     // SAFETY: `start` is aligned and never dereferenced. Neither advice unmaps, discards or protects anything: they choose the size
     // of pages and which are reclaimed first, and a piece that is dropped was all zeros and reads as such. So every reference into
     // the range stays valid and sees the same bytes, whoever owns it. Where nothing is mapped the call fails.
@@ -101,8 +100,8 @@ pub fn stay_small() {
 /// the thread keeps allocating. Returning memory at every free would lower the rate of sets by 25 %
 /// (docs/internals/design-decisions.md, "Memory").
 pub fn give_back() {
-    // SAFETY: it takes no pointer and works on the calling thread's own heap, which no other thread touches: pages without
-    // a block that is given out go back to the kernel, and no block that is given out moves or ends.
+    // SAFETY: it takes no pointer, and works on the calling thread's own heap, which no other thread touches.
+    // Only pages without an allocated block go back to the kernel, and no allocated block moves or is freed.
     unsafe { libmimalloc_sys::mi_collect(true) }
 }
 
@@ -127,14 +126,15 @@ pub fn give_back_if_requested() {
     }
 }
 
-/// Lets this thread use the large buffers again that it has allocated and other threads have freed. By
-/// itself, the allocator does so only after up to 100 more.
+/// Lets this thread reuse the large buffers that it has allocated and other threads have freed. By itself,
+/// the allocator reuses them only after up to 100 more allocations.
 pub fn reuse_freed() {
     // SAFETY: as in `give_back`.
     unsafe { libmimalloc_sys::mi_collect(false) }
 }
 
-/// Counts a buffer that this helper thread has allocated, and that another thread will free.
+/// Counts a buffer that this helper thread has allocated and another will free. Calls [`reuse_freed`] every 2
+/// MiB.
 #[inline]
 pub fn note_handed_over(bytes: usize) {
     thread_local!(static BYTES: Cell<usize> = const { Cell::new(0) });
@@ -145,15 +145,15 @@ pub fn note_handed_over(bytes: usize) {
     }
 }
 
-/// Below this memory limit the server does without huge pages, bytes. Partly used ones cost tens of megabytes.
+/// Below this memory limit in bytes, the server uses no huge pages. Partly used ones cost tens of megabytes.
 const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 1 << 30;
 
-/// Whether a server with this memory limit does without huge pages.
+/// Whether a server with this memory limit uses no huge pages.
 pub fn is_small(limit_bytes: Option<u64>) -> bool {
     limit_bytes.is_some_and(|bytes| bytes < HUGE_PAGES_LIMIT_BYTES_MIN)
 }
 
-/// Suits the process to its memory limit, before it allocates much.
+/// Configures the allocator and huge pages for the memory limit. Call it before the process allocates much.
 pub fn fit_into(limit_bytes: Option<u64>) {
     return_parts_of_huge_pages();
     // With larger base pages, as on some Arm kernels, a huge page has 32 or 512 MiB, and each thread would hold one.
@@ -171,8 +171,8 @@ fn return_parts_of_huge_pages() {
 }
 
 fn set_option(option: libmimalloc_sys::mi_option_t, value: c_long) {
-    // SAFETY: it stores one number of the allocator's and touches no memory that was given out; a thread that
-    // allocates meanwhile reads the old number or the new one, and is right with either.
+    // SAFETY: it stores one option of the allocator, and touches no allocated memory. A thread that allocates
+    // meanwhile reads the old value or the new one, and works with either.
     unsafe { libmimalloc_sys::mi_option_set(option, value) }
 }
 
@@ -185,7 +185,7 @@ pub fn spare_address_space() {
     set_option(libmimalloc_sys::mi_option_arena_reserve, 0);
     // glibc reserves 64 MiB for each thread, although only its own few allocations go there.
     #[cfg(target_env = "gnu")]
-    // SAFETY: it stores one number of the allocator's, under the allocator's lock.
+    // SAFETY: it stores one option of the allocator, under the allocator's lock.
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, 1)
     };
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
     use std::{fs::File, os::unix::fs::FileExt};
 
-    /// Danger: memory in use is changed, or an address that belongs to nobody ends the process.
+    /// Danger: prefaulting changes memory in use, or crashes the process at an unmapped address.
     #[test]
     fn prefaulting_preserves_memory_contents() {
         const BYTES: usize = GrowthListener::STRETCH_BYTES;
@@ -205,10 +205,10 @@ mod tests {
         let at = stretch * BYTES - memory.as_ptr().addr();
         memory[at + 5000] = 7;
         // False on kernels before 5.14.
-        touch(stretch);
+        prefault(stretch);
         assert_eq!(memory.iter().map(|&byte| u32::from(byte)).sum::<u32>(), 7);
         assert_eq!(memory[at + 5000], 7);
-        assert!(!touch(0), "nothing is mapped at the start of the address space");
+        assert!(!prefault(0), "nothing is mapped at the start of the address space");
     }
 
     /// Danger: a few buffers in use keep the server at its memory limit.

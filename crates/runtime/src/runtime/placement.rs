@@ -17,9 +17,6 @@ impl Everywhere {
     }
 
     /// Starts a thread with the saved affinity.
-    ///
-    /// # Errors
-    /// If the thread cannot be created.
     pub fn spawn<T: Send + 'static>(
         self,
         name: &str,
@@ -36,10 +33,10 @@ impl Everywhere {
     }
 }
 
-/// Where the cores run.
+/// The CPUs to which the cores are pinned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Placement {
-    /// Wherever the scheduler puts them.
+    /// The cores are not pinned.
     Anywhere,
     /// One CPU for each core: those of the client cores in their order, then the pipeline's.
     Bound(Vec<usize>),
@@ -55,7 +52,7 @@ impl Placement {
         Self::Bound(spread(&cpus, cores))
     }
 
-    /// Where core `index` of these runs, the pipeline being the last; `None` for anywhere.
+    /// The CPU of core `index`, where the pipeline has the last index. `None` if it is not pinned.
     pub fn cpu(&self, index: usize) -> Option<usize> {
         match self {
             Self::Anywhere => None,
@@ -76,7 +73,7 @@ impl fmt::Display for Placement {
     }
 }
 
-/// A CPU and its neighbours.
+/// A CPU, and the hardware that it shares with others.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Cpu {
     number: usize,
@@ -99,26 +96,28 @@ impl Cpu {
     }
 }
 
-/// Chooses `count` CPUs, sharing one last-level cache where possible and avoiding SMT siblings while other CPUs remain. The last
-/// one is the pipeline's: a CPU with no chosen sibling, if any, and the highest-numbered of those, because interrupts and other
-/// processes are most likely on the first CPUs.
+/// Chooses `count` CPUs. They share one last-level cache where possible, and include SMT siblings only if no
+/// other CPUs remain.
+///
+/// The last CPU is the pipeline's. If possible, it has no sibling among the chosen ones. Of those it has the
+/// highest number, because interrupts and other processes are most likely on the first CPUs.
 fn spread(cpus: &[Cpu], count: usize) -> Vec<usize> {
-    let mut beside: HashMap<&str, usize> = HashMap::new();
+    let mut cpus_per_cache: HashMap<&str, usize> = HashMap::new();
     for cpu in cpus {
-        *beside.entry(&cpu.cache).or_default() += 1;
+        *cpus_per_cache.entry(&cpu.cache).or_default() += 1;
     }
     let mut wanted: Vec<_> = cpus
         .iter()
         .enumerate()
         .map(|(index, cpu)| {
             let is_second = cpus[..index].iter().any(|other| other.siblings == cpu.siblings);
-            ((is_second, usize::MAX - beside[cpu.cache.as_str()], &cpu.cache, cpu.number), cpu)
+            ((is_second, usize::MAX - cpus_per_cache[cpu.cache.as_str()], &cpu.cache, cpu.number), cpu)
         })
         .collect();
     wanted.sort_by_key(|(order, _)| *order);
     let mut chosen: Vec<&Cpu> = wanted.into_iter().map(|(_, cpu)| cpu).take(count).collect();
-    let shares = |cpu: &Cpu| chosen.iter().filter(|other| other.siblings == cpu.siblings).count() > 1;
-    let pipeline = chosen.iter().max_by_key(|cpu| (!shares(cpu), cpu.number)).map(|cpu| cpu.number);
+    let has_sibling = |cpu: &Cpu| chosen.iter().filter(|other| other.siblings == cpu.siblings).count() > 1;
+    let pipeline = chosen.iter().max_by_key(|cpu| (!has_sibling(cpu), cpu.number)).map(|cpu| cpu.number);
     chosen.sort_by_key(|cpu| (Some(cpu.number) == pipeline, cpu.number));
     chosen.into_iter().map(|cpu| cpu.number).collect()
 }
@@ -144,7 +143,7 @@ mod tests {
         assert!((1..=allowed.len()).contains(&usable_cpus()));
     }
 
-    /// `number siblings cache` each.
+    /// Parses a comma-separated list in which each CPU is `NUMBER SIBLINGS CACHE`.
     fn cpus(text: &str) -> Vec<Cpu> {
         let cpu = |words: &str| {
             let [number, siblings, cache] = words.split(' ').collect::<Vec<_>>()[..] else {
@@ -155,8 +154,8 @@ mod tests {
         text.split(", ").map(cpu).collect()
     }
 
-    /// Danger: the pipeline shares its units with a client core, or half of the cores are behind another cache, while other
-    /// CPUs idle.
+    /// Danger: the pipeline shares a physical core with a client core, or half of the cores use another
+    /// cache, while better CPUs are idle.
     #[test]
     fn placement_avoids_smt_siblings_and_shares_one_cache() {
         let small = cpus("0 0 a, 1 1 a");
@@ -173,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_operator_binds_cores_to_cpus_that_others_may_use() {
+    fn pinning_option_decides_whether_cores_are_bound() {
         let all = allowed_cpus().len();
         assert_eq!(Placement::choose(all, Pinning::Never), Placement::Anywhere);
         assert!(

@@ -1,7 +1,8 @@
 //! Read access to the tree for a thread that serves no clients, such as the AdminServer's.
 //!
-//! The request travels through a client core to the pipeline, which owns the tree and answers with a handle. Reading then costs
-//! neither of them anything, but old versions are kept while the handle exists: drop it soon.
+//! The request travels through a client core to the pipeline, which owns the tree and answers with a handle.
+//! Reading through the handle costs these two threads nothing. But old versions are kept while the handle
+//! exists, so drop it soon.
 
 use crate::metrics::mutex::locked;
 use std::{fmt, sync::Mutex};
@@ -15,23 +16,21 @@ pub enum ReadHandleKind {
     Reader,
     /// Reads all nodes in snapshot format.
     Snapshot,
-    /// The same, but only of a committed state: a member that serves reads without a leader has none.
+    /// Like `Snapshot`, but only of a committed state. A read-only member without a leader has no such state.
     CommittedSnapshot,
-    /// Which part of the log is committed.
+    /// The range of the log that is committed.
     CommittedLog,
     /// A `sync`: answered once this server has applied every write that any server has acknowledged so far.
     Synced,
 }
 
-/// The answer.
+/// The answer to a [`ReadHandleRequest`], with a variant for each kind.
 pub enum ReadHandle {
-    /// Reads individual nodes.
     Reader(Reader),
-    /// Reads all nodes in snapshot format.
     Snapshot(SnapshotWriter),
     /// The part of the log that is committed and durable.
     CommittedLog {
-        /// The log of a member is known to be its history only after this zxid.
+        /// An ensemble member's log is known to match its history only after this zxid.
         floor: Option<Zxid>,
         /// The last transaction.
         through: Zxid,
@@ -53,18 +52,17 @@ impl ReadHandleRequest {
         Self { wanted, lent: Mutex::default(), wake }
     }
 
-    /// The requested kind of handle.
     pub fn wanted(&self) -> ReadHandleKind {
         self.wanted
     }
 
-    /// Answers; `None` while this server has no state to show.
+    /// Stores the answer, and wakes the requester. `None` means that this server has no state to show.
     pub fn lend(&self, handle: Option<ReadHandle>) {
         *locked(&self.lent) = handle;
         (self.wake)();
     }
 
-    /// The answer, once.
+    /// Removes and returns the answer.
     pub fn take(&self) -> Option<ReadHandle> {
         locked(&self.lent).take()
     }

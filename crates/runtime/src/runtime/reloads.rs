@@ -27,6 +27,7 @@ struct NewestConfig {
 }
 
 impl Reloads {
+    /// Makes `cfg` the newest configuration.
     pub fn publish(&self, cfg: Config) {
         *locked(&self.newest.cfg) = Some(Arc::new(cfg));
         self.newest.version.fetch_add(1, Ordering::Release);
@@ -40,7 +41,7 @@ impl Reloads {
         drop(confirmation.wait_timeout_while(locked(confirmed), timeout, |confirmed| *confirmed < version));
     }
 
-    /// The pipeline has applied the configuration that it took last.
+    /// Called by the pipeline when it has applied the configuration from its last `take`.
     pub fn confirm(&self) {
         *locked(&self.newest.confirmed) = self.seen;
         self.newest.confirmation.notify_all();

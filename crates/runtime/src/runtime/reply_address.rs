@@ -14,11 +14,9 @@ pub struct ConnectionId {
     pub generation: u32,
 }
 
-/// The requester, and the number that the reply must carry.
+/// The connection that gets a reply, and the xid that the reply must carry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplyAddress {
-    /// Where the reply goes.
     pub connection: ConnectionId,
-    /// The request's xid.
     pub xid: Xid,
 }

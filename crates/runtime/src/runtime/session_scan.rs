@@ -1,7 +1,8 @@
-//! The operator's tasks that travel round the client cores in a [`Gather`](super::gather::Gather): listing sessions, shedding
-//! connections, and reserving a session that is to be closed.
+//! The operator's tasks that visit all client cores in a [`Gather`](super::gather::Gather): listing sessions,
+//! shedding connections, and reserving a session that is to be closed.
 //!
-//! The AdminServer requests a listing one [`ScanPiece`] at a time. The cores and the pipeline keep no state between two pieces.
+//! The AdminServer requests a listing one [`ScanPiece`] at a time. The cores and the pipeline keep no state
+//! between two pieces.
 
 use super::reply_address::ConnectionId;
 use crate::metrics::{mutex::locked, snapshot::ConnectionStatus};
@@ -14,7 +15,7 @@ use std::{
 };
 use zkfast_wire::{Id, SessionId};
 
-/// The connection slots of each core, and the sessions of the tree, that one piece covers.
+/// One piece covers this many connection slots of each core, and this many sessions of the tree.
 const PIECE_ROWS: usize = 1024;
 /// The memory for the connections that end during one listing: about 25,000 of them.
 const ENDED_BYTES_MAX: usize = 8 << 20;
@@ -24,7 +25,7 @@ const ENDED_BYTES_MAX: usize = 8 << 20;
 pub enum OperatorTask {
     /// Collect one piece of the listing of sessions.
     Scan(Arc<ScanPiece>),
-    /// Report each connection that ends, until the list is dropped.
+    /// Add each connection that ends to this list, until the list is dropped.
     ReportEnds(Weak<EndedConnections>),
     /// Close each connection with this probability, and count the closed ones.
     Shed { percentage: u8, count: Arc<AtomicUsize> },
@@ -35,7 +36,8 @@ pub enum OperatorTask {
 /// A session that the AdminServer is about to resume and close. Without a reservation:
 ///
 /// 1. The AdminServer's resumption disconnects the client, and waits for the client's earlier writes.
-/// 2. The client reconnects at once, and its resumption disconnects the AdminServer. 3. Each retry ends in the same way.
+/// 2. The client reconnects at once, and its resumption disconnects the AdminServer.
+/// 3. Each retry ends in the same way.
 #[derive(Debug)]
 pub struct SessionReservation {
     pub session: SessionId,
@@ -76,7 +78,7 @@ pub struct ScannedConnection {
 pub struct EndedConnections(Mutex<(Vec<ScannedSession>, usize)>);
 
 impl EndedConnections {
-    /// Drops a row that does not fit.
+    /// Adds a row, unless that would exceed `ENDED_BYTES_MAX`.
     pub fn push(&self, row: ScannedSession) {
         let identities = row.connection.iter().flat_map(|found| found.identities.iter());
         let identity_bytes: usize = identities.map(|id| size_of_val(id) + id.id.len()).sum();
@@ -137,15 +139,7 @@ mod tests {
             ephemerals: 0,
             connection: Some(ScannedConnection {
                 id: ConnectionId { core: 0, slot: 0, generation: 0 },
-                status: ConnectionStatus {
-                    peer: ([127, 0, 0, 1], 1).into(),
-                    interest: 0,
-                    outstanding: 0,
-                    received: 0,
-                    sent: 0,
-                    is_secure: false,
-                    session: None,
-                },
+                status: ConnectionStatus::unused(1),
                 is_serving: false,
                 has_opened_session: true,
                 identities: Arc::new([Id::new("digest", &"a".repeat(name_bytes)).into_owned()]),

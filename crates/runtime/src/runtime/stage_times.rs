@@ -10,20 +10,24 @@ use std::sync::atomic::{
 };
 use zkfast_wire::Zxid;
 
-/// Slots per milestone, one for each millisecond with activity: 16 s of a server that is never idle. Memory is taken as they are
-/// used: 768 KiB at most.
+/// The slots for each milestone. One is used for each millisecond with activity, so they cover 16 s of a
+/// server that is never idle. All rings together take at most 768 KiB.
 const SLOTS: usize = 16_384;
 
-/// Bits of a slot for the time: three days, then it starts over.
+/// The bits of a slot that hold the time. It wraps after 3 days.
 const TIME_BITS: u32 = 28;
 const TIME_MASK: u64 = (1 << TIME_BITS) - 1;
+
+/// From its lowest bit on, a slot holds the zxid's counter, the time, and the low 4 bits of the epoch.
+const TIME_SHIFT: u32 = u32::BITS;
+const EPOCH_SHIFT: u32 = TIME_SHIFT + TIME_BITS;
 
 /// A stage that a transaction has reached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Milestone {
     /// The pipeline took it from a client core.
     Taken,
-    /// It is prepared, and has its place in the order.
+    /// It is prepared, and has its zxid.
     Ordered,
     /// The leader proposed it to this server.
     Proposed,
@@ -35,30 +39,26 @@ pub enum Milestone {
     Applied,
 }
 
-/// The number of milestones.
 const MILESTONES: usize = Milestone::Applied as usize + 1;
 
 /// The times at which transactions reached each milestone. One thread writes at a time, any may read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct StageTimes {
     rings: [StageRing; MILESTONES],
 }
 
 #[derive(Debug)]
 struct StageRing {
-    /// Each is the last transaction of a millisecond: 4 bits of its epoch, the time, its counter.
+    /// Each slot holds the last transaction of one millisecond.
     slots: Box<[AtomicU64]>,
     /// Slots written so far; the last one may be written again.
     written: AtomicUsize,
 }
 
-impl Default for StageTimes {
+impl Default for StageRing {
     fn default() -> Self {
-        let ring = || StageRing {
-            slots: std::iter::repeat_with(AtomicU64::default).take(SLOTS).collect(),
-            written: AtomicUsize::new(0),
-        };
-        Self { rings: std::array::from_fn(|_| ring()) }
+        let slots = std::iter::repeat_with(AtomicU64::default).take(SLOTS).collect();
+        Self { slots, written: AtomicUsize::new(0) }
     }
 }
 
@@ -70,7 +70,7 @@ impl StageTimes {
         let written = ring.written.load(Relaxed);
         let slot = pack(through, now_ms);
         let last = &ring.slots[written.wrapping_sub(1) % SLOTS];
-        if written > 0 && last.load(Relaxed) >> 32 == slot >> 32 {
+        if written > 0 && last.load(Relaxed) >> TIME_SHIFT == slot >> TIME_SHIFT {
             return last.store(slot, Relaxed);
         }
         ring.slots[written % SLOTS].store(slot, Relaxed);
@@ -81,15 +81,15 @@ impl StageTimes {
     pub fn age_ms(&self, milestone: Milestone, zxid: Zxid, now_ms: u64) -> Option<u64> {
         let ring = &self.rings[milestone as usize];
         let written = ring.written.load(Relaxed);
-        let epoch = pack(zxid, 0) >> 60;
+        let epoch = pack(zxid, 0) >> EPOCH_SHIFT;
         let mut found = None;
         // Search from the newest slot back to the earliest one that covers the transaction.
         for index in (written.saturating_sub(SLOTS)..written).rev() {
             let slot = ring.slots[index % SLOTS].load(Relaxed);
-            if slot >> 60 != epoch || (slot as u32) < zxid.counter() {
+            if slot >> EPOCH_SHIFT != epoch || (slot as u32) < zxid.counter() {
                 return found;
             }
-            found = Some(now_ms.wrapping_sub(slot >> 32) & TIME_MASK);
+            found = Some(now_ms.wrapping_sub(slot >> TIME_SHIFT) & TIME_MASK);
         }
         // If the ring has wrapped, an earlier match may have been overwritten.
         found.filter(|_| written <= SLOTS)
@@ -98,7 +98,9 @@ impl StageTimes {
 
 #[inline]
 fn pack(zxid: Zxid, now_ms: u64) -> u64 {
-    zxid.epoch().0.cast_unsigned() << 60 | (now_ms & TIME_MASK) << 32 | u64::from(zxid.counter())
+    zxid.epoch().0.cast_unsigned() << EPOCH_SHIFT
+        | (now_ms & TIME_MASK) << TIME_SHIFT
+        | u64::from(zxid.counter())
 }
 
 #[cfg(test)]

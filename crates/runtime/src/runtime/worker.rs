@@ -1,4 +1,4 @@
-//! A thread that stays between the runs of a periodic task. Creating a thread costs more than most checks.
+//! A thread that is kept between the runs of a periodic task, because creating one costs more than most runs.
 
 use super::background::BackgroundTasks;
 use std::{
@@ -25,10 +25,8 @@ impl Worker {
         Self { name, tasks, queue: None }
     }
 
-    /// Start a task only when the last one has finished, so that tasks do not pile up behind a hung disk.
-    ///
-    /// # Errors
-    /// If the thread cannot be created.
+    /// Queues a task. Call this only when the last task has finished, so that tasks do not pile up behind a
+    /// hung disk. Fails if the thread cannot be created.
     pub fn start(&mut self, work: impl FnOnce() + Send + 'static) -> io::Result<WorkerTask> {
         let (running, task): (SyncSender<()>, _) = sync_channel(0);
         let work = move || {
