@@ -6,7 +6,7 @@
 //! and then kept.
 
 use super::{options::LinkOptions, poller::Waker, purpose::DialOwner};
-use crate::runtime::placement::Everywhere;
+use crate::runtime::placement::HelperCpus;
 use crossbeam::channel::{Receiver, Sender, bounded, unbounded};
 use std::{
     cmp::Reverse,
@@ -111,7 +111,7 @@ impl HandshakePool {
 
 pub(super) struct PeerAuthenticator {
     security: Arc<LinkSecurity>,
-    helper_cpus: Everywhere,
+    helper_cpus: HelperCpus,
     waker: Waker,
     callers: BTreeMap<HandshakeId, (Port, Opened)>,
     calls: BTreeMap<HandshakeId, (DialOwner, Opened)>,
@@ -126,7 +126,7 @@ pub(super) struct PeerAuthenticator {
 }
 
 impl PeerAuthenticator {
-    pub(super) fn new(security: Arc<LinkSecurity>, helper_cpus: Everywhere, waker: Waker) -> Self {
+    pub(super) fn new(security: Arc<LinkSecurity>, helper_cpus: HelperCpus, waker: Waker) -> Self {
         Self {
             security,
             helper_cpus,

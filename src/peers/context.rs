@@ -8,7 +8,7 @@ use super::{
     poller::{Poller, Token, Waker},
     purpose::DialOwner,
 };
-use crate::runtime::placement::Everywhere;
+use crate::runtime::placement::HelperCpus;
 use rustix::event::epoll::EventFlags;
 use std::{collections::BTreeMap, io, os::fd::AsFd, sync::Arc, time::Instant};
 use zkfast_config::limits;
@@ -45,7 +45,7 @@ pub(super) struct LinkContext {
     pub(super) authenticator: PeerAuthenticator,
     /// The CPU affinity for helper threads. It is saved before the pipeline is pinned, so that they do not
     /// inherit its single CPU.
-    pub(super) helper_cpus: Everywhere,
+    pub(super) helper_cpus: HelperCpus,
     pub(super) waker: Waker,
     /// When this turn began.
     pub(super) now: Instant,
@@ -63,7 +63,7 @@ impl LinkContext {
         let mut poller = Poller::new()?;
         let waker = Waker::new()?;
         let token = poller.add(&waker.event, EventFlags::IN)?;
-        let helper_cpus = Everywhere::like_this_thread();
+        let helper_cpus = HelperCpus::like_this_thread();
         Ok(Self {
             authenticator: PeerAuthenticator::new(Arc::clone(&options.security), helper_cpus, waker.clone()),
             lookups: Lookups::new(options.names.clone(), helper_cpus, waker.clone()),

@@ -17,7 +17,7 @@ use super::{
     purpose::DialOwner,
     quorum::is_transient,
 };
-use crate::metrics::links::{LinkTroubles, PeerMetrics};
+use crate::metrics::links::{LinkFailureCounts, PeerMetrics};
 use bytes::Bytes;
 use std::{
     collections::BTreeMap,
@@ -57,7 +57,7 @@ pub(super) struct ElectionPort {
     has_logged_own_id: bool,
     /// Whether this server announces that it accepts probes.
     pub(super) announces: bool,
-    pub(super) troubles: LinkTroubles,
+    pub(super) failure_counts: LinkFailureCounts,
 }
 
 impl ElectionPort {
@@ -121,7 +121,7 @@ impl ElectionPort {
         if self.callers.len() >= limits::ELECTION_CALLERS_MAX
             && let Some(oldest) = self.callers.keys().next().copied()
         {
-            self.troubles.refused += 1;
+            self.failure_counts.refused += 1;
             self.close_caller(oldest, context);
         }
         match context.watch(&opened.stream, SocketOwner::Caller) {
@@ -166,7 +166,7 @@ impl ElectionPort {
                 self.greeted(&greeting, caller, context);
             }
             Err(error) => {
-                self.troubles.garbage += 1;
+                self.failure_counts.garbage += 1;
                 log::warn!("{} on the election port is not a ZooKeeper server: {error}", caller.address);
                 self.close_caller(token, context);
             }
@@ -192,7 +192,7 @@ impl ElectionPort {
             return;
         }
         if !self.peers.contains_key(&id) && self.peers.len() >= limits::ELECTION_PEERS_MAX {
-            self.troubles.refused += 1;
+            self.failure_counts.refused += 1;
             return;
         }
         let peer = self.peers.entry(id).or_insert_with(|| Peer::new(id));
@@ -280,7 +280,7 @@ impl ElectionPort {
             }
         }
         if let Err(length) = fed {
-            self.troubles.garbage += 1;
+            self.failure_counts.garbage += 1;
             self.fail(id, &format!("a vote of {length} bytes is impossible"), context);
         }
     }
@@ -353,7 +353,7 @@ impl ElectionPort {
             self.advance_peer(id, context);
         }
         for (token, caller) in self.callers.extract_if(.., |_, caller| now >= caller.deadline) {
-            self.troubles.silent += 1;
+            self.failure_counts.silent += 1;
             context.unwatch(&caller.opened.stream, token);
         }
     }

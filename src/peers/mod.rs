@@ -384,11 +384,11 @@ impl Links {
     /// Metrics of all connections.
     pub fn metrics(&self) -> LinksMetrics {
         let now = Instant::now();
-        let (mut troubles, votes) = (self.quorum.troubles, self.election.troubles);
-        troubles.garbage += votes.garbage;
-        troubles.refused += votes.refused + self.context.authenticator.refused;
-        troubles.silent += votes.silent;
-        LinksMetrics { links: self.quorum.metrics(now), peers: self.election.metrics(now), troubles }
+        let (mut failure_counts, votes) = (self.quorum.failure_counts, self.election.failure_counts);
+        failure_counts.garbage += votes.garbage;
+        failure_counts.refused += votes.refused + self.context.authenticator.refused;
+        failure_counts.silent += votes.silent;
+        LinksMetrics { links: self.quorum.metrics(now), peers: self.election.metrics(now), failure_counts }
     }
 }
 

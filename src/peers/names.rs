@@ -5,7 +5,7 @@
 //! dials use the last addresses that it returned.
 
 use super::poller::Waker;
-use crate::{metrics::mutex::locked, runtime::placement::Everywhere};
+use crate::{metrics::mutex::locked, runtime::placement::HelperCpus};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -45,7 +45,7 @@ pub(super) type LookupResult = Result<Vec<IpAddr>, String>;
 /// The lookups in progress, and the last good addresses of each member.
 pub(super) struct Lookups {
     names: Arc<dyn Names>,
-    helper_cpus: Everywhere,
+    helper_cpus: HelperCpus,
     waker: Waker,
     running: BTreeSet<String>,
     last_good: BTreeMap<String, Vec<IpAddr>>,
@@ -53,7 +53,7 @@ pub(super) struct Lookups {
 }
 
 impl Lookups {
-    pub(super) fn new(names: Arc<dyn Names>, helper_cpus: Everywhere, waker: Waker) -> Self {
+    pub(super) fn new(names: Arc<dyn Names>, helper_cpus: HelperCpus, waker: Waker) -> Self {
         let (running, last_good, finished) = Default::default();
         Self { names, helper_cpus, waker, running, last_good, finished }
     }

@@ -333,7 +333,7 @@ impl Peer {
             up_ms: self.connection_age(now).map(|age| age.as_millis() as u64),
             connects: self.connects,
             traffic: self.traffic,
-            trouble: match &self.state {
+            error: match &self.state {
                 PeerState::Unknown | PeerState::Up(_) => None,
                 PeerState::Lost(reason) | PeerState::Unreachable(reason) => Some(reason.clone()),
             },

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::metrics::{
     histogram::Histogram,
-    links::{LinkMetrics, LinkTroubles, Traffic},
+    links::{LinkFailureCounts, LinkMetrics, Traffic},
     mutex::locked,
     snapshot::LearnerStatus,
 };
@@ -153,7 +153,7 @@ pub(super) struct QuorumPort {
     /// The last dialled link that was closed for an oversized packet, and the limit in bytes.
     pub(super) exceeded_limit: Option<(LinkId, usize)>,
     has_logged_refusal: bool,
-    pub(super) troubles: LinkTroubles,
+    pub(super) failure_counts: LinkFailureCounts,
     /// Queue statistics of learners that have sent their server id; kept after their links close.
     queues: BTreeMap<ServerId, Queue>,
     /// A reused buffer for the transfers that one write completes.
@@ -169,7 +169,7 @@ impl QuorumPort {
     pub(super) fn accepted(&mut self, port: Port, opened: Opened, context: &mut LinkContext) {
         opened.log_login();
         if self.links.len() >= context.options.links_max {
-            self.troubles.refused += 1;
+            self.failure_counts.refused += 1;
             if !std::mem::replace(&mut self.has_logged_refusal, true) {
                 log::warn!("refusing learners: {} are connected already", self.links.len());
             }
@@ -579,17 +579,17 @@ impl QuorumPort {
                 log::info!("learner connection with {remote} at {address} is down: {failure}")
             }
             LinkFailure::Garbage(_) | LinkFailure::Crowded(_) => {
-                self.troubles.garbage += 1;
+                self.failure_counts.garbage += 1;
                 log::error!(
                     "closing the learner connection with {remote} at {address}: {failure} ({kept} bytes buffered). No data is lost; if this repeats, check that it is a member with the same sslQuorum and jute.maxbuffer"
                 );
             }
             LinkFailure::Overflow(_) => {
-                self.troubles.overflows += 1;
+                self.failure_counts.overflows += 1;
                 log::error!("closing the learner connection with {remote} at {address}: {failure}");
             }
             LinkFailure::Transfer(_) | LinkFailure::Snapshot(_) => {
-                self.troubles.failed_transfers += 1;
+                self.failure_counts.failed_transfers += 1;
                 log::error!("closing the learner connection with {remote} at {address}: {failure}");
             }
         }

@@ -2,7 +2,7 @@
 //! a bounded channel; it is sent in the link's order.
 
 use super::poller::Waker;
-use crate::runtime::placement::Everywhere;
+use crate::runtime::placement::HelperCpus;
 use bytes::Bytes;
 use std::{
     collections::VecDeque,
@@ -35,7 +35,7 @@ pub(super) struct StreamEnd {
 }
 
 /// Starts the thread that runs `source`.
-pub(super) fn start(source: Source, helper_cpus: &Everywhere, waker: &Waker) -> io::Result<StreamEnd> {
+pub(super) fn start(source: Source, helper_cpus: &HelperCpus, waker: &Waker) -> io::Result<StreamEnd> {
     let (sender, items) = sync_channel(limits::STREAM_PIECES);
     let starved = Arc::new(AtomicBool::new(false));
     let producer = Producer { sender, starved: Arc::clone(&starved), waker: WakeAtEnd(waker.clone()) };

@@ -123,7 +123,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// For the simulator: answers a request for a read handle as if a client core had submitted it.
     pub fn lend(&mut self, request: Arc<crate::runtime::read_handle::ReadHandleRequest>) {
-        self.submit(0, crate::runtime::submission::Submission::Lend(request));
+        self.submit(0, crate::runtime::submission::Submission::ReadHandle(request));
     }
 
     /// The data currently retained for slow readers.

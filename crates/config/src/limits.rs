@@ -80,7 +80,7 @@ pub const TOUCH_LANE_SLOTS: usize = 64;
 /// The connections that are sent only watch events in one turn of a client core. A send costs about 5 us, so
 /// an event with 10,000 watchers would delay all other sessions by 50 ms. This limit reduces that to 5 ms.
 /// The other watchers follow in later turns, between which the notified clients read the new data.
-pub const TOLD_PER_TURN: usize = 1024;
+pub const NOTIFIED_PER_TURN: usize = 1024;
 
 /// The sweeps in each tick. In a **sweep**, a client core reports its active sessions and checks for
 /// connections without a session. A delay of a quarter tick is within the rounding of row S4.
@@ -179,7 +179,7 @@ pub const ACCEPTS_PER_TURN: usize = 64;
 pub const INBOX_SLOTS: usize = 1024;
 
 /// New connections that a client core takes in one turn, so that a connect storm does not delay established sessions.
-pub const GREETINGS_PER_TURN: usize = 64;
+pub const NEW_CONNECTIONS_PER_TURN: usize = 64;
 
 /// The new connections in one turn of a client core that accepts them itself. Connections that were closed
 /// while queued count against `maxClientCnxns` for two turns, and must not use up its default of 60.
@@ -257,7 +257,7 @@ pub const EVENTS_PER_TURN: usize = 256;
 
 /// The socket events in one turn while more watchers await an event than one turn notifies. Most requests
 /// then come from clients that were just notified, and each delays the last watcher by a receive and a send.
-pub const EVENTS_WHILE_TELLING: usize = 128;
+pub const EVENTS_WHILE_NOTIFYING: usize = 128;
 
 /// The learner connections of one server: as many as `zab` can lead. Further ones are closed at once.
 pub const QUORUM_LINKS_MAX: usize = 1024;

@@ -490,7 +490,7 @@ impl ReplyWriter {
             take(id);
         }
         let (mut count, mut bytes) = (0, 0);
-        while count < limits::TOLD_PER_TURN
+        while count < limits::NOTIFIED_PER_TURN
             && bytes < limits::BULK_BYTES_PER_TURN
             && let Some(id) = self.notified.pop_front()
         {

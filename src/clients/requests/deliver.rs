@@ -182,7 +182,7 @@ impl Core {
     /// Unanswered requests are lost, as in Apache.
     fn stop_serving(&mut self) {
         self.drop_clients(Disconnect::RoleLost);
-        self.uplink.send(Submission::Quiet);
+        self.uplink.send(Submission::StopAck);
     }
 
     /// Disconnects all clients after this core stalled and was evicted, because it has missed transactions.

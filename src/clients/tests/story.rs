@@ -190,9 +190,9 @@ impl Story {
                 Submission::Touch(_)
                 | Submission::Gone { .. }
                 | Submission::Closed { .. }
-                | Submission::Lend(_)
+                | Submission::ReadHandle(_)
                 | Submission::StartedOver
-                | Submission::Quiet => {}
+                | Submission::StopAck => {}
             }
         }
         if !steps.is_empty() {

@@ -122,8 +122,8 @@ impl ServingRole {
             Submission::Closed { connection } => owners.clients.sessions.note_closed(connection),
             Submission::Gather(gather) => self.gather(owners, gather),
             Submission::Gathered(gather) => owners.clients.return_gathered(owners.store.state.tree(), gather),
-            Submission::Lend(request) => self.grant_read_handle(owners, request),
-            Submission::Quiet => owners.clients.fanout.note_stop_ack(core),
+            Submission::ReadHandle(request) => self.grant_read_handle(owners, request),
+            Submission::StopAck => owners.clients.fanout.note_stop_ack(core),
             Submission::StartedOver => self.reinstate_evicted_core(owners, core),
             Submission::Touch(touched) => {
                 self.submit_touches(&owners.store.state, &mut owners.clients, core, touched)

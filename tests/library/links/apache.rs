@@ -161,6 +161,6 @@ fn as_leader_of_apache() {
         read_names(cluster.server(1), if force_snapshot { &["a", "b"] } else { &["a", "b", "c"] });
         let report = leader.report();
         assert_eq!(report.images_sent, if force_snapshot { 3 } else { 0 }, "{report:?}");
-        assert!(!report.troubles.iter().any(|words| words.contains("phase")), "{report:?}");
+        assert!(!report.failures.iter().any(|words| words.contains("phase")), "{report:?}");
     }
 }

@@ -95,7 +95,7 @@ impl Papers {
 const LISTS: &str = "ssl.quorum.crl=true\nssl.quorum.crl.location=HERE/ca.crl\n";
 
 fn refused(host: &Host) -> u64 {
-    host.links.metrics().troubles.refused
+    host.links.metrics().failure_counts.refused
 }
 
 /// Whether a packet of the learner reaches the leader over a new link. Otherwise that link has ended.
@@ -184,7 +184,7 @@ fn unauthenticated_peer_changes_nothing() {
             assert!(!gets_through(&mut other, &mut one), "{lines}");
             other.mean(one.id, vote(2, 9));
             run(&mut [&mut other, &mut one], &lines, |hosts| {
-                hosts[0].links.metrics().peers[0].trouble.is_some()
+                hosts[0].links.metrics().peers[0].error.is_some()
             });
             assert_eq!(one.events, [], "{lines}");
         }
@@ -214,9 +214,9 @@ fn a_member_that_is_refused_learns_why() {
                     &format!("{alert} at server {id}, {version}"),
                     |hosts| {
                         hosts[0].links.metrics().peers[0]
-                            .trouble
+                            .error
                             .as_ref()
-                            .is_some_and(|trouble| trouble.contains(alert))
+                            .is_some_and(|error| error.contains(alert))
                     },
                 );
             }

@@ -163,7 +163,7 @@ fn garbage_closes_its_link() {
         let _ = stream.write_all(&bytes);
         run(&mut [&mut host], "the end of a stranger", is_down(link));
     }
-    assert_eq!(host.links.metrics().troubles.garbage, 5);
+    assert_eq!(host.links.metrics().failure_counts.garbage, 5);
     assert_eq!(host.packets().count(), 0);
     let (mut stream, link) = caller(&mut host, &ensemble);
     stream.write_all(&encoded(&acks(1, 1))).expect("an open connection");
@@ -226,7 +226,7 @@ fn learners_together_keep_no_more_than_the_bound() {
     assert_eq!(host.links.metrics().links.len(), 2);
     let (mut third, _) = begun(&mut host, 20_000);
     run(&mut [&mut host], "the end of the largest", is_down(largest));
-    assert_eq!(host.links.metrics().troubles.garbage, 1);
+    assert_eq!(host.links.metrics().failure_counts.garbage, 1);
     second.write_all(&long[39_000..]).expect("an open connection");
     third.write_all(&long[20_000..]).expect("an open connection");
     run(&mut [&mut host], "the others", |hosts| hosts[0].packets().count() == 2);
@@ -251,7 +251,7 @@ fn a_learner_that_never_reads_is_closed() {
         assert!(counter < 10_000, "a gigabyte waits");
     }
     run(&mut [&mut host], "the end of the learner", is_down(link));
-    assert_eq!(host.links.metrics().troubles.overflows, 1);
+    assert_eq!(host.links.metrics().failure_counts.overflows, 1);
     assert!((3 << 20..5 << 20).contains(&queued_max), "{queued_max} bytes waited");
     drop(stream);
 }
@@ -376,7 +376,7 @@ fn a_stream_that_fails_closes_its_link() {
     run(&mut [&mut learner, &mut leader], "both ends down", |hosts| {
         hosts[0].has(&Event::Down { link: up }) && hosts[1].has(&Event::Down { link: down })
     });
-    assert_eq!(leader.links.metrics().troubles.failed_transfers, 1);
+    assert_eq!(leader.links.metrics().failure_counts.failed_transfers, 1);
     assert!(!leader.events.iter().any(|event| matches!(event, Event::Transferred { .. })));
 
     let (mut leader, down, mut learner, up) = connected();
@@ -437,7 +437,7 @@ fn learners_beyond_the_limit_are_refused() {
     settings.links_max = 3;
     let mut host = Host::open(settings);
     let mut crowd: Vec<TcpStream> = (0..8).map(|_| host.call_quorum_port(&ensemble)).collect();
-    run(&mut [&mut host], "refusals", |hosts| hosts[0].links.metrics().troubles.refused == 5);
+    run(&mut [&mut host], "refusals", |hosts| hosts[0].links.metrics().failure_counts.refused == 5);
     assert_eq!(host.links.metrics().links.len(), 3);
     crowd.remove(0);
     run(&mut [&mut host], "room", |hosts| hosts[0].links.metrics().links.len() == 2);

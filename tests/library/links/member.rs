@@ -40,7 +40,7 @@ pub struct Report {
     /// Zxids acknowledged while following.
     pub acked: u64,
     /// Why roles and links were given up.
-    pub troubles: Vec<String>,
+    pub failures: Vec<String>,
 }
 
 /// A member on a thread of its own.
@@ -224,7 +224,7 @@ impl Driver {
     }
 
     fn trouble(&self, words: String) {
-        self.report.lock().expect("the report").troubles.push(words);
+        self.report.lock().expect("the report").failures.push(words);
     }
 
     fn apply(&mut self, through: Zxid) {

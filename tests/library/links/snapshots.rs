@@ -188,7 +188,7 @@ fn incomplete_snapshot_closes_its_link() {
         let error = await_snapshot(&mut [&mut learner], &receiver).expect_err("no image");
         assert_eq!(error.kind(), expected, "{error}");
         run(&mut [&mut learner], "the end of the link", |hosts| hosts[0].has(&Event::Down { link }));
-        assert_eq!(learner.links.metrics().troubles.failed_transfers, 1);
+        assert_eq!(learner.links.metrics().failure_counts.failed_transfers, 1);
     }
 }
 

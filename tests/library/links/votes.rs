@@ -144,7 +144,7 @@ fn the_longest_vote_is_taken_and_the_newer_connection_kept() {
     host.links.notify(ServerId(7), vote(1, 9));
     host.turn();
     assert_eq!(read_vote(&mut newer).election_epoch, 9);
-    assert_eq!(host.links.metrics().troubles.garbage, 0);
+    assert_eq!(host.links.metrics().failure_counts.garbage, 0);
 }
 
 /// Danger: a stranger on the election port costs memory, or a place that a server needs (R19).
@@ -169,7 +169,7 @@ fn invalid_callers_are_disconnected() {
         stream.write_all(&bytes).expect("an open connection");
         await_end(&mut stream, &mut host);
     }
-    assert_eq!(host.links.metrics().troubles.garbage, 6);
+    assert_eq!(host.links.metrics().failure_counts.garbage, 6);
     assert!(
         host.links.metrics().peers.iter().all(|peer| peer.server == ServerId(2)),
         "strangers are forgotten"
@@ -181,7 +181,7 @@ fn invalid_callers_are_disconnected() {
     let mut half = host.call_election_port(&ensemble);
     half.write_all(&greeting(3, &["127.0.0.1:1".to_owned()])[..21]).expect("an open connection");
     await_end(&mut half, &mut host);
-    assert_eq!(host.links.metrics().troubles.silent, 2);
+    assert_eq!(host.links.metrics().failure_counts.silent, 2);
 
     // One that says that it is this server: a second one with its myid.
     let mut same = host.call_election_port(&ensemble);
@@ -207,7 +207,7 @@ fn a_crowd_of_callers_does_not_keep_servers_out() {
     let mut peer = Host::open(options(&ensemble, 2));
     peer.links.notify(ServerId(1), vote(2, 1));
     run(&mut [&mut host, &mut peer], "a vote through the crowd", |hosts| heard(hosts[0], 2, 1));
-    assert!(host.links.metrics().troubles.refused >= 100, "{:?}", host.links.metrics().troubles);
+    assert!(host.links.metrics().failure_counts.refused >= 100, "{:?}", host.links.metrics().failure_counts);
     drop(crowd);
 }
 

@@ -49,12 +49,12 @@ pub struct PeerMetrics {
     /// The sum over all its connections.
     pub traffic: Traffic,
     /// Why the server is unreachable, if a connection attempt failed.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
 }
 
 /// Connections closed by this server, by reason, since start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct LinkTroubles {
+pub struct LinkFailureCounts {
     /// Learners whose send queue overflowed.
     pub overflows: u64,
     /// Malformed or oversized packets, messages or greetings.
@@ -74,5 +74,5 @@ pub struct LinksMetrics {
     pub links: Vec<LinkMetrics>,
     /// Election connections, by server.
     pub peers: Vec<PeerMetrics>,
-    pub troubles: LinkTroubles,
+    pub failure_counts: LinkFailureCounts,
 }

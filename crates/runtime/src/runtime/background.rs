@@ -3,7 +3,7 @@
 
 use super::{
     clock::{Clock, ManualTime},
-    placement::Everywhere,
+    placement::HelperCpus,
 };
 use std::{io, thread::JoinHandle};
 
@@ -14,7 +14,7 @@ const BACKGROUND_NICE: i32 = 10;
 /// simulated.
 #[derive(Clone, Copy, Debug)]
 pub struct BackgroundTasks {
-    everywhere: Everywhere,
+    everywhere: HelperCpus,
     time: Option<&'static ManualTime>,
 }
 
@@ -26,7 +26,7 @@ impl BackgroundTasks {
     /// Creates the task starter for a server with this clock. Tasks get the calling thread's current CPU affinity, so call this
     /// before pinning the thread.
     pub fn new(clock: Clock) -> Self {
-        Self { everywhere: Everywhere::like_this_thread(), time: clock.manual_time() }
+        Self { everywhere: HelperCpus::like_this_thread(), time: clock.manual_time() }
     }
 
     /// Runs `work` on a new thread.

@@ -42,7 +42,7 @@ pub enum Delivery {
     /// A local session has ended, at its client's request (S15).
     LocalClosed { reply_to: ReplyAddress, session: SessionId },
     /// This member stops serving: close the clients' connections, refuse new ones, and answer
-    /// `Submission::Quiet`.
+    /// `Submission::StopAck`.
     StopServing,
     /// The tree advanced while this server was not serving: advance the view, so that old versions can be
     /// freed.

@@ -10,7 +10,7 @@
 //!
 //! The `unsafe` code here calls the allocator, and calls madvise on addresses that it may not own.
 
-use super::placement::Everywhere;
+use super::placement::HelperCpus;
 use crate::memory::gauge::address_space_limit;
 use rustix::mm::{Advice, madvise};
 use std::{
@@ -45,7 +45,7 @@ pub fn start_prefault_thread() -> io::Result<GrowthListener> {
     let newest = Arc::new(AtomicUsize::new(0));
     let shared = Arc::clone(&newest);
     let thread =
-        Everywhere::like_this_thread().spawn("memory", move || prefault_loop(&shared))?.thread().clone();
+        HelperCpus::like_this_thread().spawn("memory", move || prefault_loop(&shared))?.thread().clone();
     Ok(GrowthListener::new(move |stretch| {
         newest.store(stretch, Ordering::Relaxed);
         thread.unpark();

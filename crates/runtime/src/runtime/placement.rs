@@ -6,11 +6,11 @@ use zkfast_config::cpus::{HostCpus, Pinning, allowed_cpus};
 /// A saved CPU affinity mask. A thread started by a pinned thread inherits its CPU; use this mask for threads that must not
 /// compete for that CPU.
 #[derive(Clone, Copy, Debug)]
-pub struct Everywhere {
+pub struct HelperCpus {
     cpus: Option<rustix::thread::CpuSet>,
 }
 
-impl Everywhere {
+impl HelperCpus {
     /// Captures the calling thread's CPU affinity. Call this before pinning the thread.
     pub fn like_this_thread() -> Self {
         Self { cpus: rustix::thread::sched_getaffinity(None).ok() }

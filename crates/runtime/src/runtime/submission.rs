@@ -41,10 +41,10 @@ pub enum Submission {
     /// The last core has added its rows.
     Gathered(Arc<Gather>),
     /// A request for read access to the tree.
-    Lend(Arc<ReadHandleRequest>),
+    ReadHandle(Arc<ReadHandleRequest>),
     /// The core has closed its clients' connections, in response to `Delivery::StopServing`. Later
     /// submissions are for requests received after that.
-    Quiet,
+    StopAck,
     /// Like `Quiet`, from a core that was evicted (`Delivery::StartOver`): it needs another reader.
     StartedOver,
 }

@@ -287,11 +287,13 @@ impl ClientCore {
         while let Some(inquiry) = self.inbox.take_inquiry() {
             match inquiry {
                 Inquiry::Rows(gather) => self.core.commands().answer_inquiry(gather),
-                Inquiry::Tree(handle_request) => self.core.uplink.send(Submission::Lend(handle_request)),
+                Inquiry::Tree(handle_request) => {
+                    self.core.uplink.send(Submission::ReadHandle(handle_request))
+                }
                 Inquiry::Connection(local) => self.take_local(&local),
             }
         }
-        for _ in 0..limits::GREETINGS_PER_TURN {
+        for _ in 0..limits::NEW_CONNECTIONS_PER_TURN {
             let Some(accepted) = self.inbox.take() else { return };
             self.register(accepted);
         }

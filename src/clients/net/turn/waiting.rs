@@ -103,7 +103,7 @@ impl ClientCore {
 
     /// Waits up to `limit` for epoll events. It takes fewer while watch events wait to be flushed.
     fn events<'a>(&self, buffer: &'a mut [MaybeUninit<Event>], limit: Duration) -> &'a [Event] {
-        let most = if self.has_unflushed_events { limits::EVENTS_WHILE_TELLING } else { buffer.len() };
+        let most = if self.has_unflushed_events { limits::EVENTS_WHILE_NOTIFYING } else { buffer.len() };
         match epoll::wait(&self.epoll, &mut buffer[..most], Some(&timespec(limit))) {
             Ok((events, _)) => events,
             Err(Errno::INTR) => &[],
