@@ -82,8 +82,8 @@ fn a_name_that_does_not_resolve_yet_is_looked_up_again() {
     run(&mut [&mut first], "failures", |hosts| {
         book.lookups() >= 3 && hosts[0].has(&Event::DialFailed { leader: ServerId(2) })
     });
-    let trouble = first.links.metrics().peers[0].trouble.clone().expect("a trouble");
-    assert!(trouble.contains("'peer.test' does not resolve: no such name"), "{trouble}");
+    let error = first.links.metrics().peers[0].error.clone().expect("a error");
+    assert!(error.contains("'peer.test' does not resolve: no such name"), "{error}");
     let mut second = Host::open(options(&own, 2));
     book.write(Entry::Is(Ipv4Addr::LOCALHOST.into()));
     run(&mut [&mut first, &mut second], "a vote", |hosts| hosts[1].votes().count() > 0);

@@ -84,7 +84,7 @@ fn only_the_newest_vote_is_queued() {
     run(&mut [&mut first, &mut again], "a new vote", |hosts| heard(hosts[1], 1, 4));
     assert_eq!(again.votes().count(), 1, "nothing old");
     let peer = &first.links.metrics().peers[0];
-    assert_eq!((peer.connects, peer.traffic.packets_sent, &peer.trouble), (2, 2, &None));
+    assert_eq!((peer.connects, peer.traffic.packets_sent, &peer.error), (2, 2, &None));
 }
 
 /// Danger: bytes that come one by one, or all at once, are taken for other messages.
@@ -380,7 +380,7 @@ fn callers_are_refused_while_the_quorum_port_is_taken() {
         host.mean(ServerId(to), vote(1, 1));
     }
     run(&mut [&mut host, &mut larger], "a call in vain", |hosts| {
-        hosts[1].links.metrics().peers[0].trouble.as_ref().is_some_and(|words| words.contains("refused"))
+        hosts[1].links.metrics().peers[0].error.as_ref().is_some_and(|words| words.contains("refused"))
     });
     assert_eq!((host.votes().count(), larger.votes().count()), (0, 0));
     // Nobody listens there, so somebody else may; then the port is taken, as any.
