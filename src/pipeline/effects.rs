@@ -67,7 +67,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Applies the deferred commits.
     pub(in crate::pipeline) fn apply_committed(&mut self) {
-        if let Some(through) = self.owners.store.replication.deferred_commit.take() {
+        if let Some(through) = self.owners.store.replication.take_commit() {
             self.role.commit(&mut self.owners, through);
         }
     }
@@ -145,7 +145,7 @@ impl<F: LogDisk> Pipeline<F> {
             // The log and the tree. A standalone server has no other effects.
             (Effect::Append { zxid, record }, _) => self.append(Proposals::single(zxid, record)),
             (Effect::Commit { through }, _) if role.is_established() => {
-                store.replication.deferred_commit = Some(through)
+                store.replication.defer_commit(through)
             }
             (Effect::Commit { through } | Effect::Replay { through }, _) => role.replay(owners, through),
             (Effect::Truncate { zxid }, Some(peers)) => {
@@ -205,7 +205,7 @@ impl<F: LogDisk> Pipeline<F> {
                 }
             }
             (Effect::RevalidateAsked { link, session, timeout_ms }, Some(peers)) => {
-                peers.metrics.revalidations += 1;
+                peers.count_revalidation();
                 let valid = match role {
                     ServingRole::Leader(leader) => leader.with(owners).revalidate(link, session, timeout_ms),
                     ServingRole::Learner(learner) => {
@@ -274,7 +274,7 @@ impl<F: LogDisk> Pipeline<F> {
             self.step(Event::LongWork { zxid: self.owners.store.state.last_ordered() });
         }
         self.with_peers(|peers, owners, role| {
-            if peers.metrics.is_stale {
+            if peers.is_status_stale() {
                 peers.publish_status(owners, role);
             }
             peers.links.flush();
@@ -357,7 +357,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// Delivers a tick to `zab` if one is due, and runs the periodic checks.
     fn tick_node(&mut self) {
         let now_ms = self.owners.context.clock.now_ms();
-        if !self.with_peers(|peers, _, _| now_ms >= peers.next_tick_ms) {
+        if !self.with_peers(|peers, _, _| now_ms >= peers.next_tick_ms()) {
             return;
         }
         self.with_peers(|peers, owners, _| peers.report_reading(&mut owners.store.replication));
@@ -365,7 +365,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.step(Event::Tick);
         self.check_member();
         self.with_peers(|peers, owners, _| {
-            peers.next_tick_ms = now_ms + owners.store.replication.node().tick_every_ms();
+            peers.set_next_tick(now_ms + owners.store.replication.node().tick_every_ms());
         });
     }
 

@@ -49,7 +49,7 @@ impl<F: LogDisk> Pipeline<F> {
         let Some(peers) = &self.peers else { return is_idle.then_some(now_ms + SLEEP_MS_MAX) };
         let node = self.owners.store.replication.node();
         let (no_effect_until_ms, every_ms) = (node.quiet_until_ms(now_ms), node.tick_every_ms().max(1));
-        let mut tick_ms = peers.next_tick_ms;
+        let mut tick_ms = peers.next_tick_ms();
         while tick_ms < no_effect_until_ms && tick_ms + every_ms <= now_ms + SLEEP_MS_MAX {
             tick_ms += every_ms;
         }
@@ -63,12 +63,12 @@ impl<F: LogDisk> Pipeline<F> {
         let Some(wake_ms) = self.idleness.wake_ms.take() else { return };
         let mut has_ticked = false;
         while let Some(peers) = &mut self.peers
-            && let tick_ms = peers.next_tick_ms
+            && let tick_ms = peers.next_tick_ms()
             && tick_ms < wake_ms
             && tick_ms <= now_ms
         {
             let replication = &mut self.owners.store.replication;
-            peers.next_tick_ms = tick_ms + replication.node().tick_every_ms().max(1);
+            peers.set_next_tick(tick_ms + replication.node().tick_every_ms().max(1));
             replication.tick_at(tick_ms);
             has_ticked = true;
             // An effect may cause events at the present time, which no older tick may follow.

@@ -333,7 +333,7 @@ impl<F: LogDisk> Pipeline<F> {
     #[cold]
     fn watch_files(&mut self, now_ms: u64) {
         let Self { owners, role, files, .. } = self;
-        files.needed_log.is_only_voter = owners.store.replication.node().ensemble().is_only_voter();
+        files.needed_log.set_only_voter(owners.store.replication.node().ensemble().is_only_voter());
         files.poll(&mut owners.log, &mut owners.store.state, role.is_established(), now_ms);
         let node = owners.store.replication.node();
         let committed = owners.store.state.snapshots.newest().unwrap_or(Zxid::ZERO).max(node.data().proven());
@@ -640,7 +640,7 @@ impl<F: LogDisk> Pipeline<F> {
         match (&self.peers, self.idleness.wake_ms) {
             (None, None) => SLEEP_MAX,
             (None, Some(wake_ms)) => until(wake_ms),
-            (Some(peers), None) => until(peers.next_deadline_ms().min(peers.next_tick_ms)).min(SLEEP_MAX),
+            (Some(peers), None) => until(peers.next_deadline_ms().min(peers.next_tick_ms())).min(SLEEP_MAX),
             (Some(peers), Some(wake_ms)) => until(peers.next_deadline_ms().min(wake_ms)),
         }
     }

@@ -78,7 +78,7 @@ pub(in crate::pipeline) struct LogWriter<F: LogDisk> {
     are_files_lost: bool,
     /// The copies from repairs and restores, for the warning about a full disk. Listing them at that moment
     /// could block the pipeline.
-    pub(in crate::pipeline) only_copies: OnlyCopies,
+    only_copies: OnlyCopies,
     files: LogFiles,
     dirs: DataDirs,
     /// `fsync.warningthresholdms`.
@@ -288,6 +288,10 @@ impl<F: LogDisk> LogWriter<F> {
 
     pub(in crate::pipeline) const fn are_files_lost(&self) -> bool {
         self.are_files_lost
+    }
+
+    pub(in crate::pipeline) fn note_only_copies(&mut self, copies: OnlyCopies) {
+        self.only_copies = copies;
     }
 
     /// Checks the reserve before a turn takes requests. Only a server that orders writes waits for space.

@@ -21,7 +21,7 @@ pub(in crate::pipeline) struct NeededLog {
     dirs: DataDirs,
     worker: Worker,
     /// Only a sole voter needs the file. Another member detects a lost log by `committedZxid`.
-    pub(in crate::pipeline) is_only_voter: bool,
+    is_only_voter: bool,
     stored: Zxid,
     writer: Option<WorkerTask>,
 }
@@ -30,6 +30,10 @@ impl NeededLog {
     pub(in crate::pipeline) fn new(dirs: DataDirs, tasks: BackgroundTasks, is_only_voter: bool) -> Self {
         let stored = needed_log::read(&dirs.snapshots);
         Self { dirs, worker: Worker::new("needed-log", tasks), is_only_voter, stored, writer: None }
+    }
+
+    pub(in crate::pipeline) const fn set_only_voter(&mut self, is_only_voter: bool) {
+        self.is_only_voter = is_only_voter;
     }
 
     /// Starts a write if the value has changed, unless the last write is unfinished.

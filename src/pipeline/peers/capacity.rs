@@ -40,7 +40,7 @@ use zkfast_zab::{Event, Hint, LinkId};
 #[derive(Default)]
 pub(super) struct Capacity {
     /// The end of this follower's excuse. An excuse during a catch-up lasts until the role begins or fails.
-    pub(super) excused_until_ms: u64,
+    excused_until_ms: u64,
     /// Why this voter has left.
     shortage: Option<MemoryShortage>,
     /// The last applied transaction at the last measurement.
@@ -52,7 +52,7 @@ pub(super) struct Capacity {
     /// Whether the log already shows that this observer's tree has filled its share.
     is_warned: bool,
     /// On a leader: the two sizes in each learner's [`PeerExtension::TreeLimit`].
-    pub(super) tree_limits: BTreeMap<LinkId, (u64, u64)>,
+    tree_limits: BTreeMap<LinkId, (u64, u64)>,
     /// On a leader: the voters that were last excused, and when that must be repeated.
     notified: (Vec<ServerId>, u64),
 }
@@ -87,6 +87,17 @@ pub(super) fn installed_bytes_max(context: &TurnContext, replication: &Replicati
     match votes(replication, context.options.server_id) {
         true => loadable_bytes_max(context),
         false => accepted_bytes_max(context.budget),
+    }
+}
+
+impl Capacity {
+    pub(super) fn forget_link(&mut self, link: LinkId) {
+        self.tree_limits.remove(&link);
+    }
+
+    /// An excuse is valid for one role, or for one catch-up.
+    pub(super) const fn end_excuse(&mut self) {
+        self.excused_until_ms = 0;
     }
 }
 

@@ -31,7 +31,7 @@ const NOTICE_MS: u64 = VALID_MS / 4;
 
 #[derive(Default)]
 pub(in crate::pipeline) struct Heartbeats {
-    pub(super) next_ms: u64,
+    next_ms: u64,
     last_ms: u64,
     next_notice_ms: u64,
     /// The memory report at the last measurement.
@@ -39,6 +39,10 @@ pub(in crate::pipeline) struct Heartbeats {
 }
 
 impl Heartbeats {
+    pub(super) const fn next_ms(&self) -> u64 {
+        self.next_ms
+    }
+
     /// Whether a heartbeat is due. Called once a turn. A server that is awake anyway sends it in the last
     /// quarter of its interval, which saves both ends a wake-up.
     pub(in crate::pipeline) fn is_due(&self, context: &TurnContext, role: &ServingRole) -> bool {
@@ -54,6 +58,11 @@ impl Heartbeats {
         if std::mem::replace(&mut self.report, report) != report || report.credit.is_some() {
             self.next_ms = self.next_ms.min(self.last_ms + INTERVAL_MS_MIN);
         }
+    }
+
+    /// Makes a heartbeat due at once, because a new leader has no memory report yet.
+    pub(super) const fn begin_role(&mut self) {
+        self.next_ms = 0;
     }
 
     /// The next heartbeat is due after `retry_ms`, or else after the lease's interval.

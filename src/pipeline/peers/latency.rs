@@ -43,7 +43,7 @@ pub(super) enum SyncKind {
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct Latency {
     /// The records that are not durable yet, oldest first, with the time in their headers.
-    pub(super) appended: VecDeque<(Run, i64)>,
+    appended: VecDeque<(Run, i64)>,
     /// Milliseconds from proposal to ACK, by server. Apache's leader omits ACKs that arrive after the quorum's.
     acks: BTreeMap<ServerId, Histogram>,
     /// When this learner received LEADERINFO, in milliseconds of the server's clock.
@@ -61,6 +61,11 @@ impl Latency {
     /// Starts timing records that are appended to the log.
     pub(super) fn append(&mut self, batch: &Proposals, time_ms: i64) {
         self.appended.push_back((Run { first: batch.first(), last: batch.last() }, time_ms));
+    }
+
+    /// Stops timing the records that are not durable: they will never be acknowledged.
+    pub(super) fn forget_appended(&mut self) {
+        self.appended.clear();
     }
 
     /// On a leader: counts the start of a learner's synchronization.

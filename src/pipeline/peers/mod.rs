@@ -106,7 +106,7 @@ pub(super) struct Peers<L> {
     tasks: BackgroundTasks,
     polling: Polling,
     /// When the next tick of `zab` is due, in milliseconds of the server's clock.
-    pub(super) next_tick_ms: u64,
+    next_tick_ms: u64,
     /// With `readonlymode.enabled`: since when this server has been without a leader.
     looking_since_ms: Option<u64>,
     pub(super) history: History,
@@ -125,7 +125,7 @@ pub(super) struct Peers<L> {
     disk: DiskWatch,
     space_shortage: Option<SpaceShortage>,
     pub(super) slow: SlowLeaderWatch,
-    pub(super) metrics: RoleMetrics,
+    metrics: RoleMetrics,
     pub(super) latency: Latency,
 }
 
@@ -313,7 +313,7 @@ impl<L: PeerLinks> Peers<L> {
         self.metrics.is_stale = true;
         self.latency.end_sync(link);
         self.receiver.forget(link);
-        self.capacity.tree_limits.remove(&link);
+        self.capacity.forget_link(link);
         self.history.release_log(link);
     }
 
@@ -327,9 +327,17 @@ impl<L: PeerLinks> Peers<L> {
         }
     }
 
+    pub(super) const fn next_tick_ms(&self) -> u64 {
+        self.next_tick_ms
+    }
+
+    pub(super) const fn set_next_tick(&mut self, at_ms: u64) {
+        self.next_tick_ms = at_ms;
+    }
+
     /// The time of the next heartbeat or delayed log write.
     pub(super) fn next_deadline_ms(&self) -> u64 {
-        self.heartbeats.next_ms.min(self.batching.flush_at_ms.unwrap_or(u64::MAX))
+        self.heartbeats.next_ms().min(self.batching.flush_at_ms.unwrap_or(u64::MAX))
     }
 
     /// Returns the delay of read-only mode in milliseconds, once this server has had no leader for that long.
@@ -356,10 +364,9 @@ impl<L: PeerLinks> Peers<L> {
         publish_lease(owners, role);
         self.space_shortage = None;
         self.set_shortage(&owners.context, None);
-        self.capacity.excused_until_ms = 0;
+        self.capacity.end_excuse();
         if role.is_learner() {
-            // The new leader has no memory report yet.
-            self.heartbeats.next_ms = 0;
+            self.heartbeats.begin_role();
         }
         self.divergence.clear(&owners.context);
         if owners.store.replication.node().upstream().has_fallen_back_to_leader() {
@@ -381,7 +388,7 @@ impl<L: PeerLinks> Peers<L> {
         because: EndReason,
     ) {
         self.is_learning = false;
-        self.capacity.excused_until_ms = 0;
+        self.capacity.end_excuse();
         log::info!("looking for a leader: {}", self.explain(because));
         if because == EndReason::HandedOver {
             owners.context.registry.events().note_handover(Instant::now(), self.options.config.server);

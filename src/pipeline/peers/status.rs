@@ -11,21 +11,21 @@ use zkfast_zab::{Membership, Role};
 
 /// The history of this member's roles. Times are milliseconds of the server's clock.
 #[derive(Debug, Default)]
-pub(in crate::pipeline) struct RoleMetrics {
+pub(super) struct RoleMetrics {
     /// The start of the current or last election.
     looking_ms: u64,
     /// The start of the current role.
     served_ms: u64,
     is_looking: bool,
     /// A link has closed, or a learner has advanced in its synchronization, since the status was published.
-    pub(in crate::pipeline) is_stale: bool,
+    pub(super) is_stale: bool,
     /// The number of elections that this member has begun.
     pub(super) searches: u64,
     elections: Spans,
     elections_won: Spans,
     pub(super) diffs_sent: u64,
     pub(super) snapshots_sent: u64,
-    pub(in crate::pipeline) revalidations: u64,
+    revalidations: u64,
 }
 
 impl RoleMetrics {
@@ -47,6 +47,15 @@ impl RoleMetrics {
 }
 
 impl<L: PeerLinks> Peers<L> {
+    /// Whether the status must be published before the next tick.
+    pub(in crate::pipeline) const fn is_status_stale(&self) -> bool {
+        self.metrics.is_stale
+    }
+
+    pub(in crate::pipeline) const fn count_revalidation(&mut self) {
+        self.metrics.revalidations += 1;
+    }
+
     /// Publishes the role for status commands and the links. Called once a tick, and when the role or the learners change.
     pub(in crate::pipeline) fn publish_status<F: LogDisk>(
         &mut self,

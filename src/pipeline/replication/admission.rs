@@ -65,7 +65,7 @@ pub(in crate::pipeline) fn list_bytes(tree: &Tree, session: SessionId) -> usize 
 pub(in crate::pipeline) struct WriteAdmission {
     bytes_max: u64,
     /// A lower limit than `bytes_max`, while the tree is nearly full.
-    pub(in crate::pipeline) room_bytes: u64,
+    room_bytes: u64,
     /// The limit for `admitted` that follows from the voters' reports, and the pause when it is reached.
     admitted_max: u64,
     pause_at_max: Pause,
@@ -139,6 +139,10 @@ impl WriteAdmission {
 
     pub(in crate::pipeline) const fn sums(&self) -> WriteSums {
         WriteSums { admitted: self.admitted, applied: self.applied }
+    }
+
+    pub(in crate::pipeline) const fn set_room(&mut self, bytes: u64) {
+        self.room_bytes = bytes;
     }
 
     /// Sets the limit for the admitted bytes. Its cause is a snapshot's credit, unless `awaits_voter` names

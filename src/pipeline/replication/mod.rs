@@ -26,7 +26,7 @@ pub(super) struct Replication {
     /// Events that effects have caused. They are delivered before any other event.
     queued: VecDeque<Event>,
     /// A commit that is deferred until the current events are delivered, or an effect needs the tree.
-    pub(super) deferred_commit: Option<Zxid>,
+    deferred_commit: Option<Zxid>,
     /// The last transaction whose ordering was noted for the log of slow requests.
     traced: Zxid,
 }
@@ -117,6 +117,14 @@ impl Replication {
         } else {
             stage_times.note(Milestone::Proposed, through, context.now_ms);
         }
+    }
+
+    pub(super) const fn defer_commit(&mut self, through: Zxid) {
+        self.deferred_commit = Some(through);
+    }
+
+    pub(super) const fn take_commit(&mut self) -> Option<Zxid> {
+        self.deferred_commit.take()
     }
 
     /// Asserts the invariants that hold between turns.

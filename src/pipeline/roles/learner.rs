@@ -186,7 +186,7 @@ impl Forwarder<'_> {
     ) {
         self.clients.close_left_connection(session);
         self.forwarded.forget_touch(session);
-        self.observers.has_served = true;
+        self.observers.note_served();
         self.observers.own(self.context, self.store, session, Owner::Learner(link), timeout_ms);
         let relay = Event::Relay { link, packet: Packet::RevalidateAsk { session, timeout_ms } };
         if let Some(event) = self.hold_revalidation(session, timeout_ms, relay) {

@@ -51,7 +51,7 @@ pub(super) struct ObserversClients {
     /// The time of each observer's last touch report. An observer is removed after a tick of silence.
     reported_ms: BTreeMap<LinkId, u64>,
     /// Whether any observer has used this master. A disconnected observer may still have clients.
-    pub(super) has_served: bool,
+    has_served: bool,
 }
 
 impl ObserversClients {
@@ -68,6 +68,10 @@ impl ObserversClients {
             let home = Home { owner, is_resumed: true, timeout_ms, since_ms: context.now_ms };
             self.insert(context, &store.state, session, home);
         }
+    }
+
+    pub(super) const fn note_served(&mut self) {
+        self.has_served = true;
     }
 
     fn insert(&mut self, context: &TurnContext, state: &StateMachine, session: SessionId, home: Home) {

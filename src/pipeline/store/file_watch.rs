@@ -223,7 +223,7 @@ impl FileWatch {
             if log.files().is_newest_deleted {
                 log.roll();
             }
-            log.only_copies = findings.only_copies;
+            log.note_only_copies(findings.only_copies);
             findings.restored
         });
         self.failures = if outcome.is_ok() { 0 } else { self.failures + 1 };

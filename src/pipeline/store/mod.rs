@@ -149,7 +149,7 @@ impl ReplicatedStore {
         if published.load(Relaxed) != is_braking {
             published.store(is_braking, Relaxed);
         }
-        self.admission.room_bytes = self.memory.watch_tree(tree_bytes);
+        self.admission.set_room(self.memory.watch_tree(tree_bytes));
         has_measured
     }
 

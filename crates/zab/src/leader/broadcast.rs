@@ -89,7 +89,7 @@ impl Leading {
     /// Whether the learner on this link may forward requests.
     pub(crate) fn accept_requests(&mut self, link: LinkId, now_ms: u64) -> bool {
         let Some(progress) = self.links.get_mut(link) else { return false };
-        progress.received_ms = now_ms;
+        progress.note_received(now_ms);
         progress.stage == Stage::Active
     }
 

@@ -37,7 +37,7 @@ impl Leading {
             return false;
         }
         let is_looking = vote.state == ServerState::Looking;
-        if is_looking && vote.election_epoch > member.voting.round {
+        if is_looking && vote.election_epoch > member.voting.round() {
             self.stances.insert(from, Stance::InLaterRound);
             self.unlinked_gone_ms = now_ms;
         } else if self.stances.get(&from) != Some(&Stance::InLaterRound) && self.links.link_of(from).is_none()
@@ -68,11 +68,11 @@ impl Leading {
             }
             (_, Some(_)) => true,
             (_, None) if now_ms < self.unlinked_gone_ms => true,
-            (_, None) if !member.voting.peers_up.contains(&voter) => false,
+            (_, None) if !member.voting.peers_up().contains(&voter) => false,
             (Some(Stance::Follows), None) => true,
             // The voter may still be taking its role. It then replies to this server's next notification.
             (None, None) => {
-                !overdue(now_ms, member.voting.role_began_ms, member.deadlines.half_tick + FOLLOW_MS_MAX)
+                !overdue(now_ms, member.voting.role_began_ms(), member.deadlines.half_tick + FOLLOW_MS_MAX)
             }
         }
     }

@@ -86,7 +86,7 @@ impl Leading {
     /// would otherwise have chosen a later one. A new election cannot reconcile the two histories, so this epoch continues. The
     /// leader sends the voter its epoch, as Apache's does, and the voter refuses it.
     fn has_diverged(&self, member: &Replica, server: Option<ServerId>) -> bool {
-        server.and_then(|server| member.voting.candidate_epochs.get(&server).copied()) > Some(self.epoch)
+        server.and_then(|server| member.voting.candidate_epoch(server)) > Some(self.epoch)
     }
 
     /// Counts a server's acceptedEpoch. Once a quorum is counted, chooses the new epoch and stores it.

@@ -155,7 +155,7 @@ impl LeaderHeartbeats {
         self.subscribers.retain(|link, subscriber| {
             let Some(progress) = links.get(*link) else { return false };
             subscriber.unheard_ms =
-                if last.is_recent(progress.received_ms) { 0 } else { subscriber.unheard_ms + ran_ms };
+                if last.is_recent(progress.received_ms()) { 0 } else { subscriber.unheard_ms + ran_ms };
             true
         });
         // A driver applies what is committed before it delivers a tick.

@@ -71,7 +71,7 @@ pub(crate) struct Leading {
     /// For each learner that may have lost its promises: the round of PINGs that a quorum must answer before
     /// that learner is synchronised.
     confirmations: BTreeMap<LinkId, PingRound>,
-    pub(crate) links: LearnerLinks,
+    links: LearnerLinks,
     acks: Acknowledgements,
     /// The reconfig that is proposed and not committed.
     change: Option<ProposedChange>,
@@ -123,7 +123,7 @@ impl Leading {
         let accepted = member.epoch_floor().max(member.epochs.promised_by_others);
         self.introduced(member, Some(self.me), accepted, step)?;
         for (link, info) in parked {
-            self.links.accept(link, step);
+            self.up(link, step);
             if let Some(info) = info {
                 self.packet(member, link, Packet::LearnerInfo(info), step)?;
             }
@@ -146,6 +146,10 @@ impl Leading {
         Learners { pending_syncs: self.pending_syncs.len(), ..self.links.counts(&member.members) }
     }
 
+    pub(crate) const fn links(&self) -> &LearnerLinks {
+        &self.links
+    }
+
     /// Through which transaction each voter that follows has acknowledged.
     pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (ServerId, Zxid)> {
         let active =
@@ -155,6 +159,14 @@ impl Leading {
 
     // Links
 
+    pub(crate) fn up(&mut self, link: LinkId, step: &mut Step) {
+        self.links.accept(link, step);
+    }
+
+    pub(crate) fn down(&mut self, link: LinkId) {
+        self.forget(link);
+    }
+
     fn close(&mut self, link: LinkId, because: EndReason, effects: &mut Vec<Effect>) {
         if self.forget(link) {
             effects.push(Effect::Close { link, because });
@@ -162,7 +174,7 @@ impl Leading {
     }
 
     /// Drops all state of a link, in particular its acknowledgements: see `tally.rs`.
-    pub(crate) fn forget(&mut self, link: LinkId) -> bool {
+    fn forget(&mut self, link: LinkId) -> bool {
         let Some(progress) = self.links.remove(link) else { return false };
         if let Some(server) = progress.follower()
             && !Mutation::AcksOutliveLink.is_on()
@@ -174,6 +186,16 @@ impl Leading {
         true
     }
 
+    pub(crate) fn close_all(&mut self, because: EndReason, effects: &mut Vec<Effect>) {
+        self.links.close_all(because, effects);
+    }
+
+    /// Gives up the links on which a packet that names the successor may still be queued. Their learners close
+    /// them.
+    pub(crate) fn take_live_links(&mut self) -> Vec<LinkId> {
+        self.links.take_live()
+    }
+
     pub(crate) fn packet(
         &mut self,
         member: &mut Replica,
@@ -182,7 +204,7 @@ impl Leading {
         step: &mut Step,
     ) -> Outcome {
         let Some(progress) = self.links.get_mut(link) else { return Ok(()) };
-        progress.received_ms = step.now_ms;
+        progress.note_received(step.now_ms);
         match (progress.stage, packet) {
             (Stage::Greeting, Packet::LearnerInfo(info)) => {
                 return self.learner_info(member, link, info, step);

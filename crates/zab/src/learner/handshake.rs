@@ -42,7 +42,7 @@ fn choose_master(member: &mut Replica, leader: ServerId, now_ms: u64) -> Option<
             *voter != leader && *voter != member.config.server && !member.voting.is_deposed(*voter)
         })
         .collect();
-    let may_wait = member.clients.followed.is_some() && !member.clients.is_suspended();
+    let may_wait = member.clients.followed().is_some() && !member.clients.is_suspended();
     member.masters.as_mut()?.next(&member.config, &followers, may_wait, now_ms)
 }
 
@@ -152,15 +152,15 @@ impl Learner {
         from: ServerId,
         notification: &Notification,
     ) -> bool {
-        let is_other_round =
-            notification.state == ServerState::Looking && notification.election_epoch != member.voting.round;
+        let is_other_round = notification.state == ServerState::Looking
+            && notification.election_epoch != member.voting.round();
         let is_no_candidate = notification.state == ServerState::Looking && notification.zxid < Zxid::ZERO;
         let has_withdrawn = match self.stage {
             Stage::Dialling { .. } | Stage::AwaitLeaderInfo => {
                 notification.leader != from || is_other_round || is_no_candidate
             }
             Stage::Active { .. } => false,
-            _ => is_other_round && notification.election_epoch > member.voting.round,
+            _ => is_other_round && notification.election_epoch > member.voting.round(),
         };
         from == self.leader && has_withdrawn
     }

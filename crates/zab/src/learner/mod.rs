@@ -92,7 +92,7 @@ pub(crate) struct Learner {
     relay: Option<Box<Relay>>,
     digests: DigestReports,
     /// `None` before the first heartbeat.
-    pub(crate) watch: Option<LeaderWatch>,
+    watch: Option<LeaderWatch>,
 }
 
 /// The state of digest reports on one link.
@@ -131,6 +131,10 @@ impl Learner {
         Leadership { leader: self.leader, epoch: self.epoch }
     }
 
+    pub(crate) const fn watch_mut(&mut self) -> Option<&mut LeaderWatch> {
+        self.watch.as_mut()
+    }
+
     pub(crate) const fn is_active(&self) -> bool {
         matches!(self.stage, Stage::Active { .. })
     }
@@ -142,7 +146,7 @@ impl Learner {
         let is_enabled =
             self.capabilities.has(Capabilities::RECORDS_MOVES) && member.config.extensions.keeps_connections;
         let has_successor =
-            because == EndReason::Reconfigured && member.succession.successor != Some(self.leader);
+            because == EndReason::Reconfigured && member.succession.successor() != Some(self.leader);
         is_enabled
             && (has_successor
                 || matches!(because, EndReason::LinkDown | EndReason::Silent | EndReason::Deposed))
@@ -338,7 +342,7 @@ impl Learner {
         self.report_disk(member, effects);
         member.voting.note_established(self.epoch);
         member.fitness.note_following(self.received_ms, member.deadlines.sync);
-        member.clients.followed = Some((self.leader, self.epoch));
+        member.clients.note_followed(self.leader, self.epoch);
         member.masters.iter_mut().for_each(MasterChoice::note_served);
         let service = if self.observes { Service::Observing } else { Service::Following };
         // If the link broke but the epoch continues, the leader may have ordered, or may still order, the requests sent over the
@@ -425,7 +429,7 @@ impl Learner {
                     watch.note_heartbeat(heartbeat);
                     let is_slow = !observer && watch.probes.note_heartbeat(member, heartbeat, step);
                     if is_slow {
-                        member.voting.slow_leader_ms = Some(step.now_ms);
+                        member.voting.note_slow_leader(step.now_ms);
                     }
                     self.send(
                         PeerExtension::Echo { sent_ms: heartbeat.sent_ms, is_slow }.packet(),

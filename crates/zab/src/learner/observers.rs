@@ -51,7 +51,7 @@ impl Observers {
 
     fn take_packet(&mut self, member: &Replica, link: LinkId, packet: Packet, step: &mut Step) -> Outcome {
         let Some(progress) = self.links.get_mut(link) else { return Ok(()) };
-        progress.received_ms = step.now_ms;
+        progress.note_received(step.now_ms);
         match (progress.stage, packet) {
             (Stage::Greeting, Packet::LearnerInfo(info)) => {
                 return self.greet(member, link, info, step.effects);

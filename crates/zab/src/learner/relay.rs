@@ -67,7 +67,7 @@ impl Learner {
         } else {
             // The server that was dialled as a master leads.
             (self.leader, self.master) = (master, None);
-            member.voting.vote.leader = master;
+            member.voting.appoint(master);
         }
     }
 
@@ -78,7 +78,7 @@ impl Learner {
             && notification.peer_epoch == self.epoch
         {
             self.leader = notification.leader;
-            member.voting.vote.leader = self.leader;
+            member.voting.appoint(self.leader);
         }
     }
 

@@ -181,7 +181,7 @@ impl LeaderWatch {
         if !member.members.decides(is_absent) && !Mutation::LeaderMissedAlone.is_on() {
             return Ok(());
         }
-        member.voting.deposed = Some(self.leadership);
+        member.voting.note_deposed(self.leadership);
         Err(EndReason::Deposed)
     }
 }

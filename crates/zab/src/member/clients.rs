@@ -18,7 +18,7 @@ pub(crate) struct ClientService {
     /// During a suspension: the epoch in which clients were last served, and when the suspension began.
     suspended: Option<(Epoch, u64)>,
     /// The leader under which this process last served as a learner, and its epoch.
-    pub(crate) followed: Option<(ServerId, Epoch)>,
+    followed: Option<(ServerId, Epoch)>,
     /// The latest time at which a leader with a quorum is known to have had this server's session touches.
     lease_start_ms: Option<u64>,
 }
@@ -43,6 +43,14 @@ impl ClientService {
     /// Ends a suspension. Returns the epoch in which it began.
     pub(crate) fn resume(&mut self) -> Option<Epoch> {
         self.suspended.take().map(|(epoch, _)| epoch)
+    }
+
+    pub(crate) const fn followed(&self) -> Option<(ServerId, Epoch)> {
+        self.followed
+    }
+
+    pub(crate) const fn note_followed(&mut self, leader: ServerId, epoch: Epoch) {
+        self.followed = Some((leader, epoch));
     }
 
     /// `None` before the first lease.

@@ -18,10 +18,8 @@ pub(crate) struct LogPositions {
     /// too.
     recorded: Zxid,
     replayed: Zxid,
-    /// The records after this zxid are cheaper to send than a snapshot.
-    pub(crate) cheap_from: Zxid,
-    /// The records after this zxid are so few bytes that live traffic may wait for them on a link.
-    pub(crate) near_from: Zxid,
+    cheap_from: Zxid,
+    near_from: Zxid,
     /// The last reconfig that was appended.
     last_reconfig: Option<(Zxid, Bytes)>,
 }
@@ -76,6 +74,24 @@ impl LogPositions {
     /// The last transaction handed to the driver to apply.
     pub(crate) const fn replayed(&self) -> Zxid {
         self.replayed
+    }
+
+    /// The records after this zxid are cheaper to send than a snapshot.
+    pub(crate) const fn cheap_from(&self) -> Zxid {
+        self.cheap_from
+    }
+
+    pub(crate) const fn set_cheap_from(&mut self, zxid: Zxid) {
+        self.cheap_from = zxid;
+    }
+
+    /// The records after this zxid are so few bytes that live traffic may wait for them on a link.
+    pub(crate) const fn near_from(&self) -> Zxid {
+        self.near_from
+    }
+
+    pub(crate) const fn set_near_from(&mut self, zxid: Zxid) {
+        self.near_from = zxid;
     }
 
     /// The record of `zxid`, if that transaction is the last reconfig.

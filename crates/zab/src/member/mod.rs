@@ -110,7 +110,7 @@ impl Replica {
 
     /// The role that ends has served clients.
     pub(crate) fn note_served(&mut self) {
-        self.voting.failed_roles = 0;
+        self.voting.reset_backoff();
         self.trust.note_served();
     }
 
@@ -123,11 +123,11 @@ impl Replica {
         step: &mut Step,
     ) -> EndReason {
         let excused =
-            if self.clients.followed == Some((leader, epoch)) { EXCUSED_OF_OWN_LEADER } else { EXCUSED };
+            if self.clients.followed() == Some((leader, epoch)) { EXCUSED_OF_OWN_LEADER } else { EXCUSED };
         if self.trust.refused.refuse(leader, step.now_ms) > excused {
             // Only an established leader is announced with the epoch that it leads (ZOOKEEPER-1732). One that
             // this server has just helped to elect may itself be the server that has diverged.
-            self.trust.has_diverged |= self.voting.vote.peer_epoch == epoch;
+            self.trust.has_diverged |= self.voting.vote().peer_epoch == epoch;
             step.effects.push(Effect::Refused { leader, theirs, proven: self.history.proven() });
             self.apply_consent();
         }
@@ -170,31 +170,34 @@ impl Replica {
         }
         let stands = notification.state == ServerState::Looking && notification.leader == from;
         if stands && notification.peer_epoch != Vote::UNFIT_EPOCH && self.members.votes(from) {
-            self.voting.candidate_epochs.insert(from, notification.peer_epoch);
+            self.voting.note_candidate(from, notification.peer_epoch);
         }
     }
 
     /// Whether the other voters that have an election link are a quorum without this server.
     pub(crate) fn are_others_a_quorum(&self) -> bool {
-        self.members.decides(|voter| voter != self.config.server && self.voting.peers_up.contains(&voter))
+        self.members.decides(|voter| voter != self.config.server && self.voting.peers_up().contains(&voter))
     }
 
     /// Whether this voter has left for lack of memory, and the others may do without it.
     pub(crate) fn prefers_to_stay_out(&self, now_ms: u64) -> bool {
-        self.fitness.is_short_of_memory && now_ms < self.voting.rejoin_at_ms && self.are_others_a_quorum()
+        self.fitness.is_short_of_memory && now_ms < self.voting.rejoin_at_ms() && self.are_others_a_quorum()
     }
 
     /// Whether this server's leader has a quorum without this server, as far as the election links show.
     pub(crate) fn can_others_serve(&self, leader: ServerId) -> bool {
         !self.members.votes(self.config.server)
             || self.members.decides(|voter| {
-                voter == leader || voter != self.config.server && self.voting.peers_up.contains(&voter)
+                voter == leader || voter != self.config.server && self.voting.peers_up().contains(&voter)
             })
     }
 
     /// The leader under which this server has served, if it has taken no role under another one since.
     pub(crate) fn lost_leader(&self) -> Option<ServerId> {
-        self.clients.followed.map(|(leader, _)| leader).filter(|leader| *leader == self.voting.vote.leader)
+        self.clients
+            .followed()
+            .map(|(leader, _)| leader)
+            .filter(|leader| *leader == self.voting.vote().leader)
     }
 
     /// When the next role may begin.
@@ -206,14 +209,14 @@ impl Replica {
         ElectionContext {
             config: &self.config,
             members: &self.members,
-            peers_up: &self.voting.peers_up,
-            abstaining: &self.voting.abstaining,
+            peers_up: self.voting.peers_up(),
+            abstaining: self.voting.abstaining(),
             refused: &self.trust.refused,
-            deposed: self.voting.deposed,
+            deposed: self.voting.deposed(),
             health: self.announced_health(),
             floor: self.ballot.floor(),
             is_empty: self.is_empty(),
-            rejoin_at_ms: self.voting.rejoin_at_ms,
+            rejoin_at_ms: self.voting.rejoin_at_ms(),
             is_disk_hung: self.fitness.disk() == DiskState::Hung,
         }
     }
@@ -316,10 +319,10 @@ impl Replica {
     pub(crate) fn settled_notification(&self, state: ServerState) -> Notification {
         Notification {
             state,
-            leader: self.voting.vote.leader,
-            zxid: self.voting.vote.zxid,
-            election_epoch: self.voting.round,
-            peer_epoch: self.voting.vote.peer_epoch,
+            leader: self.voting.vote().leader,
+            zxid: self.voting.vote().zxid,
+            election_epoch: self.voting.round(),
+            peer_epoch: self.voting.vote().peer_epoch,
             version: Notification::VERSION,
             config: Some(self.election_context().vote_text()),
         }
@@ -341,7 +344,7 @@ impl Replica {
     /// Sends a remark from a follower to the other followers.
     pub(crate) fn broadcast_remark(&self, remark: Remark, effects: &mut Vec<Effect>) {
         for to in self.members.voters() {
-            if to != self.config.server && to != self.voting.vote.leader {
+            if to != self.config.server && to != self.voting.vote().leader {
                 self.send_remark(remark, to, effects);
             }
         }

@@ -6,17 +6,25 @@ use zkfast_wire::ServerId;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Succession {
     /// The leader of the next role, if it is known without an election.
-    pub(crate) successor: Option<ServerId>,
+    successor: Option<ServerId>,
     /// A deposed leader's links. They stay open until the learners have read the packet that names the successor.
     lingering: Vec<LinkId>,
     linger_until_ms: u64,
 }
 
 impl Succession {
+    pub(crate) const fn successor(&self) -> Option<ServerId> {
+        self.successor
+    }
+
     /// Names the leader of the next role. Returns the reason with which the current role must end.
     pub(crate) const fn pass_to(&mut self, successor: ServerId) -> EndReason {
         self.successor = Some(successor);
         EndReason::Reconfigured
+    }
+
+    pub(crate) const fn take_successor(&mut self) -> Option<ServerId> {
+        self.successor.take()
     }
 
     /// Keeps `links` open until their learners close them, or at most until `until_ms`.

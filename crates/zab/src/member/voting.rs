@@ -28,37 +28,54 @@ const SLOW_AGAIN_MS: u64 = 10_000;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Voting {
     /// The vote for the current leader, unless this server is looking.
-    pub(crate) vote: Vote,
+    vote: Vote,
     /// The election round (Apache's logical clock).
-    pub(crate) round: i64,
+    round: i64,
     /// The peers with a live election link.
-    pub(crate) peers_up: BTreeSet<ServerId>,
+    peers_up: BTreeSet<ServerId>,
     /// The connected voters that are intact and abstain, for example because a disk hangs.
-    pub(super) abstaining: BTreeSet<ServerId>,
+    abstaining: BTreeSet<ServerId>,
     /// The currentEpoch with which each voter last voted for itself.
-    pub(crate) candidate_epochs: BTreeMap<ServerId, Epoch>,
+    candidate_epochs: BTreeMap<ServerId, Epoch>,
     /// The roles begun since this server last served clients.
-    pub(super) failed_roles: u32,
-    pub(crate) role_began_ms: u64,
+    failed_roles: u32,
+    role_began_ms: u64,
     /// Local failures since this server last began to serve.
     local_failures: u32,
     /// The end of the pause after a local failure. Until then this server joins no leader that the others
     /// have elected without it.
-    pub(crate) rejoin_at_ms: u64,
+    rejoin_at_ms: u64,
     /// The leadership that a quorum has ended, until this server serves again.
-    pub(crate) deposed: Option<Leadership>,
+    deposed: Option<Leadership>,
     /// After a handover: until when this server waits to serve under a successor.
-    pub(crate) handover_until_ms: Option<u64>,
+    handover_until_ms: Option<u64>,
     /// When a leader was last found to be slow.
-    pub(crate) slow_leader_ms: Option<u64>,
+    slow_leader_ms: Option<u64>,
     next_observer_reply_ms: u64,
 }
 
 impl Voting {
     // The result
 
+    pub(crate) const fn vote(&self) -> Vote {
+        self.vote
+    }
+
+    pub(crate) const fn round(&self) -> i64 {
+        self.round
+    }
+
+    pub(crate) const fn enter_round(&mut self, round: i64) {
+        self.round = round;
+    }
+
     pub(crate) const fn conclude(&mut self, elected: Elected) {
         (self.vote, self.round) = (elected.vote, elected.election_epoch);
+    }
+
+    /// A reconfig or an observer master has named the leader.
+    pub(crate) const fn appoint(&mut self, leader: ServerId) {
+        self.vote.leader = leader;
     }
 
     /// Notifications carry the established epoch from now on, not the previous one (ZOOKEEPER-1732).
@@ -68,8 +85,24 @@ impl Voting {
         self.handover_until_ms = None;
     }
 
+    pub(crate) const fn await_successor(&mut self, until_ms: u64) {
+        self.handover_until_ms = Some(until_ms);
+    }
+
+    pub(crate) const fn awaits_successor(&self) -> bool {
+        self.handover_until_ms.is_some()
+    }
+
     pub(crate) fn end_overdue_handover(&mut self, now_ms: u64) {
         self.handover_until_ms.take_if(|until_ms| now_ms >= *until_ms);
+    }
+
+    pub(crate) const fn deposed(&self) -> Option<Leadership> {
+        self.deposed
+    }
+
+    pub(crate) const fn note_deposed(&mut self, leadership: Leadership) {
+        self.deposed = Some(leadership);
     }
 
     /// Whether `server` is the leader that was deposed.
@@ -79,9 +112,21 @@ impl Voting {
 
     // Peers
 
+    pub(crate) const fn peers_up(&self) -> &BTreeSet<ServerId> {
+        &self.peers_up
+    }
+
+    pub(crate) fn peer_up(&mut self, peer: ServerId) {
+        self.peers_up.insert(peer);
+    }
+
     pub(crate) fn peer_down(&mut self, peer: ServerId) {
         self.peers_up.remove(&peer);
         self.abstaining.remove(&peer);
+    }
+
+    pub(super) const fn abstaining(&self) -> &BTreeSet<ServerId> {
+        &self.abstaining
     }
 
     /// Records whether `voter` abstains, so that elections do not wait for it.
@@ -90,6 +135,14 @@ impl Voting {
             true => self.abstaining.insert(voter),
             false => self.abstaining.remove(&voter),
         };
+    }
+
+    pub(crate) fn candidate_epoch(&self, voter: ServerId) -> Option<Epoch> {
+        self.candidate_epochs.get(&voter).copied()
+    }
+
+    pub(super) fn note_candidate(&mut self, voter: ServerId, epoch: Epoch) {
+        self.candidate_epochs.insert(voter, epoch);
     }
 
     /// Limits an observer's replies to notifications to one in `interval_ms`. Returns whether it may send one now.
@@ -101,11 +154,19 @@ impl Voting {
         is_due
     }
 
+    pub(crate) const fn note_slow_leader(&mut self, now_ms: u64) {
+        self.slow_leader_ms = Some(now_ms);
+    }
+
     pub(crate) fn was_leader_slow_recently(&self, now_ms: u64) -> bool {
         self.slow_leader_ms.is_some_and(|last_ms| now_ms < last_ms + SLOW_AGAIN_MS)
     }
 
     // Backoff
+
+    pub(crate) const fn role_began_ms(&self) -> u64 {
+        self.role_began_ms
+    }
 
     pub(crate) const fn begin_role(&mut self, now_ms: u64) {
         (self.failed_roles, self.role_began_ms) = (self.failed_roles.saturating_add(1), now_ms);
@@ -124,6 +185,19 @@ impl Voting {
     /// the leader only a handshake.
     pub(crate) fn stay_out(&mut self, tick_ms: u64, now_ms: u64) {
         self.rejoin_at_ms = self.rejoin_at_ms.max(now_ms + tick_ms * VOTER_REJOIN_TICKS);
+    }
+
+    /// Ends the pause, because the cause of the local failure may be gone. The next failure still doubles it.
+    pub(crate) const fn end_pause(&mut self) {
+        self.rejoin_at_ms = 0;
+    }
+
+    pub(crate) const fn rejoin_at_ms(&self) -> u64 {
+        self.rejoin_at_ms
+    }
+
+    pub(super) const fn reset_backoff(&mut self) {
+        self.failed_roles = 0;
     }
 
     /// A learner that refuses its leader finds the same leader again at once. Without a backoff that would cause thousands of

@@ -57,16 +57,18 @@ pub(super) fn receive(
         // `Remark::Deposed` may have been lost with its connection. A vote of a later epoch implies it.
         _ => own.filter(|own| {
             own.epoch == member.epochs.current()
-                && member.voting.vote.peer_epoch == own.epoch
+                && member.voting.vote().peer_epoch == own.epoch
                 && has_lost_contact
                 && theirs.is_some_and(|theirs| theirs.epoch > own.epoch && theirs.leader != own.leader)
         }),
     };
-    member.voting.deposed = deposed.or(member.voting.deposed);
+    if let Some(deposed) = deposed {
+        member.voting.note_deposed(deposed);
+    }
     let mut is_deposed = deposed.is_some() && deposed == own;
     match state {
         MemberState::Leading(leading) if theirs == own => leading.note_following(from, step.now_ms),
-        MemberState::Learning(learner) if !is_deposed => match (&mut learner.watch, remark) {
+        MemberState::Learning(learner) if !is_deposed => match (learner.watch_mut(), remark) {
             (Some(_), Some(Remark::Probe(sent_ms))) => {
                 member.send_remark(Remark::Echo(sent_ms), from, step.effects)
             }
@@ -100,7 +102,7 @@ pub(super) fn notify_observers(member: &Replica, state: &MemberState, step: &mut
     if member.members.votes(member.config.server)
         && let Some(notification) = current_vote(member, state)
     {
-        let observers = member.voting.peers_up.iter().filter(|peer| !member.members.takes_part(**peer));
+        let observers = member.voting.peers_up().iter().filter(|peer| !member.members.takes_part(**peer));
         step.effects
             .extend(observers.map(|to| Effect::Notify { to: *to, notification: notification.clone() }));
     }

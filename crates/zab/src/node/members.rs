@@ -55,7 +55,7 @@ pub(super) fn tick(member: &mut Replica, state: &MemberState, step: &mut Step) {
         .report_other_leaders(leader.map(|_| member.clients.lease_start_ms().unwrap_or(0)), step.effects);
     match leader {
         None if member.is_empty() => {
-            member.members.await_voters(&member.voting.peers_up, times, step.effects)
+            member.members.await_voters(member.voting.peers_up(), times, step.effects)
         }
         None => {}
         Some(_) if member.members.is_in_transition() => {}

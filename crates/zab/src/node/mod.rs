@@ -295,7 +295,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             receive(member, state, from, &notification, step)?;
         }
         Event::PeerUp { peer } => {
-            member.voting.peers_up.insert(peer);
+            member.voting.peer_up(peer);
             if let MemberState::Learning(learner) = state {
                 learner.peer_up(peer);
             }
@@ -323,7 +323,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             // Withdraws the vote of the first election.
             return Err(EndReason::CommittedAtStake);
         }
-        Event::Cheaper { floor } => member.history.cheap_from = floor,
+        Event::Cheaper { floor } => member.history.set_cheap_from(floor),
         Event::Purged { floor } => member.history.purge(floor),
         Event::Integrity(event) => integrity::receive(member, state, event, step)?,
         Event::TruncateFailed => {
@@ -340,7 +340,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             MemberState::Looking(_) => {
                 step.effects.push(Effect::Close { link, because: EndReason::NoMaster })
             }
-            MemberState::Leading(leading) => leading.links.accept(link, step),
+            MemberState::Leading(leading) => leading.up(link, step),
             MemberState::Learning(learner) => learner.observer_up(member, link, step),
         },
         Event::Down { link } => down(member, state, link, step)?,
@@ -358,7 +358,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
 fn note_hint(member: &mut Replica, hint: Hint, now_ms: u64) {
     let tick_ms = member.config.keys.tick_ms;
     match hint {
-        Hint::NearFrom(zxid) => member.history.near_from = zxid,
+        Hint::NearFrom(zxid) => member.history.set_near_from(zxid),
         Hint::ShortOfMemory(is_short) => member.fitness.is_short_of_memory = is_short,
         Hint::StayOut => {
             member.fitness.is_short_of_memory = true;
@@ -368,8 +368,8 @@ fn note_hint(member: &mut Replica, hint: Hint, now_ms: u64) {
             let votes = member.members.takes_part(member.config.server);
             member.voting.note_local_failure(votes, tick_ms, transfer_ms, now_ms);
         }
-        Hint::EndPause => member.voting.rejoin_at_ms = 0,
-        Hint::SlowLeader => member.voting.slow_leader_ms = Some(now_ms),
+        Hint::EndPause => member.voting.end_pause(),
+        Hint::SlowLeader => member.voting.note_slow_leader(now_ms),
     }
 }
 
@@ -385,7 +385,7 @@ fn step_leading(member: &mut Replica, leading: &mut Leading, event: Event, step:
         Event::Sync { link } => leading.sync(member, link, step),
         Event::Confirm => leading.confirm(member, step),
         Event::RevalidateAnswer { link, session, valid } => {
-            leading.links.send(link, Packet::RevalidateAnswer { session, valid }, step.effects);
+            leading.links().send(link, Packet::RevalidateAnswer { session, valid }, step.effects);
         }
         // A stale result of an operation started in an earlier role.
         _ => {}
@@ -404,9 +404,9 @@ fn step_learning(member: &mut Replica, learner: &mut Learner, event: Event, step
         Event::Transferred { link, through } => learner.transferred(member, link, through, step),
         Event::Heartbeat { at_ms } => learner.heartbeat(at_ms, step.effects),
         Event::Receiving { link } if learner.link == Some(link) => {
-            learner.watch.iter_mut().for_each(|watch| watch.note_receiving());
+            learner.watch_mut().into_iter().for_each(|watch| watch.note_receiving());
         }
-        Event::ReadsPaused => learner.watch.iter_mut().for_each(|watch| watch.note_reads_paused()),
+        Event::ReadsPaused => learner.watch_mut().into_iter().for_each(|watch| watch.note_reads_paused()),
         Event::Forward { request } => learner.forward(request, step.effects),
         Event::Revalidate { session, timeout_ms } => learner.revalidate(session, timeout_ms, step.effects),
         // A stale result of an operation started in an earlier role.
@@ -455,7 +455,7 @@ fn receive(
     let own_state = match state {
         MemberState::Looking(looking) => {
             let outcome = looking.election.receive(from, notification, &member.election_context(), step);
-            member.voting.round = looking.election.clock;
+            member.voting.enter_round(looking.election.clock);
             if let Some(elected) = outcome {
                 *state = take_role(member, looking, elected, step);
             }
@@ -506,7 +506,7 @@ fn up(member: &Replica, state: &mut MemberState, link: LinkId, dialled: Option<S
         (MemberState::Looking(looking), None) if looking.parked.len() < LINKS_MAX => {
             looking.parked.push((link, None));
         }
-        (MemberState::Leading(leading), None) => leading.links.accept(link, step),
+        (MemberState::Leading(leading), None) => leading.up(link, step),
         (MemberState::Learning(learner), Some(_)) => learner.up(member, link, dialled, step),
         // Dialled in a former role, or by a server that takes this one for its leader.
         (MemberState::Looking(_) | MemberState::Leading(_) | MemberState::Learning(_), _) => {
@@ -519,7 +519,7 @@ fn down(member: &mut Replica, state: &mut MemberState, link: LinkId, step: &mut 
     member.succession.link_down(link);
     match state {
         MemberState::Looking(looking) => looking.parked.retain(|(parked, _)| *parked != link),
-        MemberState::Leading(leading) => _ = leading.forget(link),
+        MemberState::Leading(leading) => leading.down(link),
         MemberState::Learning(learner) => learner.down(member, link, step)?,
     }
     Ok(())

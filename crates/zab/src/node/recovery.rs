@@ -111,6 +111,6 @@ pub(super) fn review_vote(member: &mut Replica, state: &mut MemberState, step: &
 }
 
 fn next_round(member: &mut Replica, looking: &mut Looking, step: &mut Step) {
-    member.voting.round = looking.election.clock;
+    member.voting.enter_round(looking.election.clock);
     looking.election = open_round(member, step);
 }

@@ -39,7 +39,7 @@ pub(super) fn look(member: &mut Replica, because: EndReason, step: &mut Step) ->
 pub(super) fn open_round(member: &mut Replica, step: &mut Step) -> Election {
     member.ballot = member.choose_ballot();
     let own = member.own_vote();
-    Election::start(member.voting.round, own, member.pauses(), &member.election_context(), step)
+    Election::start(member.voting.round(), own, member.pauses(), &member.election_context(), step)
 }
 
 /// Restarts the election after a vote for a candidate that appears only in a peer's pending configuration. If the
@@ -62,13 +62,13 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: EndR
             (false, false, member.epochs.accepted())
         }
         MemberState::Leading(leading) => {
-            if member.succession.successor.is_some() {
-                member.succession.linger(leading.links.take_live(), step.now_ms + member.deadlines.sync);
+            if member.succession.successor().is_some() {
+                member.succession.linger(leading.take_live_links(), step.now_ms + member.deadlines.sync);
             }
-            leading.links.close_all(because, step.effects);
+            leading.close_all(because, step.effects);
             member.fitness.note_end(because);
             if because == EndReason::HandedOver {
-                member.voting.handover_until_ms = Some(step.now_ms + 2 * member.deadlines.init);
+                member.voting.await_successor(step.now_ms + 2 * member.deadlines.init);
             }
             let suspends = because == EndReason::Rollover
                 || matches!(because, EndReason::HandedOver | EndReason::Reconfigured | EndReason::Deposed)
@@ -91,9 +91,9 @@ pub(super) fn leave(member: &mut Replica, state: &mut MemberState, because: EndR
         member.clients.stop(epoch, suspends, step);
     }
     if let Some(masters) = &mut member.masters {
-        masters.forget_alive(member.succession.successor.is_none());
+        masters.forget_alive(member.succession.successor().is_none());
     }
-    *state = match member.succession.successor.take() {
+    *state = match member.succession.take_successor() {
         Some(leader) => succeed(member, leader, because, step),
         None => look(member, because, step),
     };
@@ -109,7 +109,7 @@ fn succeed(member: &mut Replica, leader: ServerId, because: EndReason, step: &mu
         return look(member, because, step);
     }
     step.effects.push(Effect::Look { because });
-    member.voting.vote.leader = leader;
+    member.voting.appoint(leader);
     member.trust.promises_above = None;
     let mut state = begin(member, Vec::new(), step);
     // Apache's servers restart their election links now, and would not vote before initLimit.
@@ -139,14 +139,14 @@ pub(super) fn take_role(
 
 /// Leads or follows, according to the vote.
 fn begin(member: &mut Replica, parked: Vec<(LinkId, Option<LearnerInfo>)>, step: &mut Step) -> MemberState {
-    let (me, leader) = (member.config.server, member.voting.vote.leader);
+    let (me, leader) = (member.config.server, member.voting.vote().leader);
     member.voting.begin_role(step.now_ms);
     if leader == me {
         let mut leading = Leading::new(member, step.now_ms);
         return match leading.start(member, parked, step) {
             Ok(()) => MemberState::Leading(leading),
             Err(because) => {
-                leading.links.close_all(because, step.effects);
+                leading.close_all(because, step.effects);
                 member.fitness.note_end(because);
                 look(member, because, step)
             }

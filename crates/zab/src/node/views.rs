@@ -113,7 +113,7 @@ impl LeaderView<'_> {
     pub fn is_handing_over(self) -> bool {
         let Some(member) = self.0.replica() else { return false };
         let is_draining = self.0.leading().is_some_and(|(_, leading)| leading.is_draining);
-        (is_draining || member.voting.handover_until_ms.is_some()) && member.are_others_a_quorum()
+        (is_draining || member.voting.awaits_successor()) && member.are_others_a_quorum()
     }
 
     /// Whether a quorum reports this leader's links as slow.
@@ -135,7 +135,7 @@ impl LeaderView<'_> {
     /// This leader and its followers, without those that could not commit a write now.
     pub fn responsive_voters(self, now_ms: u64) -> Vec<ServerId> {
         let Some((member, leading)) = self.0.leading() else { return Vec::new() };
-        let followers = leading.links.values().filter(|link| link.is_responsive(now_ms, &member.deadlines));
+        let followers = leading.links().values().filter(|link| link.is_responsive(now_ms, &member.deadlines));
         let own = (member.fitness.disk() == DiskState::Working).then_some(member.config.server);
         followers.filter_map(|link| link.follower()).chain(own).collect()
     }
@@ -209,7 +209,7 @@ pub struct LearnersView<'a>(&'a Node);
 impl<'a> LearnersView<'a> {
     fn links(self) -> Option<&'a LearnerLinks> {
         match self.0.leading() {
-            Some((_, leading)) => Some(&leading.links),
+            Some((_, leading)) => Some(leading.links()),
             None => self.0.learner()?.observer_links(),
         }
     }
@@ -306,7 +306,7 @@ impl VotersView<'_> {
 
     /// The end of this member's pause after a [`Hint`](crate::Hint), on the clock of [`Node::step`]; or 0.
     pub fn rejoin_at_ms(self) -> u64 {
-        self.0.replica().map_or(0, |member| member.voting.rejoin_at_ms)
+        self.0.replica().map_or(0, |member| member.voting.rejoin_at_ms())
     }
 }
 
@@ -423,7 +423,7 @@ impl DataView<'_> {
         let wait = ElectionWait {
             recovering: voters(&|_, health| health.is_some_and(|health| !health.condition.is_intact())),
             absent: voters(&|_, health| health.is_none()),
-            down: voters(&|voter, health| health.is_none() && !member.voting.peers_up.contains(voter)),
+            down: voters(&|voter, health| health.is_none() && !member.voting.peers_up().contains(voter)),
             refused: member.trust.refused.leaders(),
             may_accept_loss: voters(&|voter, health| {
                 can_elect && health.is_some_and(|health| may_accept(*voter, health))

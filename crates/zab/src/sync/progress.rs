@@ -78,7 +78,7 @@ pub(crate) struct Progress {
     /// Its unanswered lease requests, oldest first: arrival times on a leader, round numbers on an observer master.
     lease_requests: VecDeque<u64>,
     /// The time of the learner's last packet.
-    pub(crate) received_ms: u64,
+    received_ms: u64,
     /// Since when an ACK has been outstanding without any ACK arriving. Apache's `SyncLimitCheck` times one
     /// proposal instead, which may wait for two flushes.
     unacked_since_ms: Option<u64>,
@@ -87,6 +87,14 @@ pub(crate) struct Progress {
 impl Progress {
     pub(crate) fn new(now_ms: u64) -> Self {
         Self { new_leader_ms: now_ms, received_ms: now_ms, ..Self::default() }
+    }
+
+    pub(crate) const fn note_received(&mut self, now_ms: u64) {
+        self.received_ms = now_ms;
+    }
+
+    pub(crate) const fn received_ms(&self) -> u64 {
+        self.received_ms
     }
 
     /// Records the learner's FOLLOWERINFO or OBSERVERINFO.

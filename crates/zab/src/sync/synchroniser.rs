@@ -44,7 +44,7 @@ impl Synchroniser<'_> {
             end,
             force_snapshot: member.config.keys.force_snapshot,
             diff_records_max: member.config.keys.diff_records_max.max(records_max),
-            cheap_from: member.history.cheap_from,
+            cheap_from: member.history.cheap_from(),
         };
         let plan = mutated_plan(&inputs).unwrap_or_else(|| sync_plan(&inputs));
         let after = match plan {
@@ -112,7 +112,7 @@ impl Synchroniser<'_> {
             Stage::Transferring { through: expected, by } if expected == through => by,
             _ => return Ok(()),
         };
-        progress.received_ms = step.now_ms;
+        progress.note_received(step.now_ms);
         if by == Transfer::Snapshot && progress.capabilities.has(Capabilities::FLOW_CONTROL) {
             progress.stage = Stage::AwaitReceipt { through };
             step.effects
@@ -137,7 +137,7 @@ impl Synchroniser<'_> {
             sent
         };
         let records = member.history.tail().records(after, committed);
-        if records > member.config.join_records_max || records > 0 && after < member.history.near_from {
+        if records > member.config.join_records_max || records > 0 && after < member.history.near_from() {
             self.transferring(member, committed, Transfer::History)?;
             step.effects.push(Effect::SendHistory { link, after, through: committed, committed });
             return Ok(());
@@ -159,7 +159,7 @@ impl Synchroniser<'_> {
         }
         progress.stage = Stage::AwaitAck { committed };
         progress.new_leader_ms = step.now_ms;
-        progress.received_ms = step.now_ms;
+        progress.note_received(step.now_ms);
         Ok(())
     }
 }

@@ -273,7 +273,7 @@ impl Snapshots {
 
     /// Records that a leader's snapshot was installed, and is the newest one now.
     pub(in crate::pipeline) fn note_installed(&mut self, zxid: Zxid, bytes: u64) {
-        self.purging.iter_mut().for_each(|purging| purging.is_purge_due = true);
+        self.purging.iter_mut().for_each(AutoPurger::request_purge);
         self.growth.start_round();
         self.writer.forget_outcome();
         self.set_newest(zxid, bytes);

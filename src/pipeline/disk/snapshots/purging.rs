@@ -22,7 +22,7 @@ pub(super) struct AutoPurger {
     worker: Worker,
     space_check: Option<WorkerTask>,
     /// Makes the next space check a full purge. Set after a leader's snapshot has superseded all older files.
-    pub(super) is_purge_due: bool,
+    is_purge_due: bool,
 }
 
 impl AutoPurger {
@@ -39,6 +39,11 @@ impl AutoPurger {
     /// Whether a purge follows each snapshot.
     pub(super) fn is_default(&self) -> bool {
         self.mark.default_purging().is_some()
+    }
+
+    /// Turns the next space check into a purge.
+    pub(super) const fn request_purge(&mut self) {
+        self.is_purge_due = true;
     }
 
     /// With default purging, removes old history in the background if the disk is nearly full.

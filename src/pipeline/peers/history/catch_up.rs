@@ -242,8 +242,7 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     fn reopen_log<F: LogDisk>(&mut self, log: &mut LogWriter<F>, last: Zxid) {
-        // The records that were not durable will never be acknowledged.
-        self.latency.appended.clear();
+        self.latency.forget_appended();
         log.reopen(self.options.log.clone(), last, self.doorbell.wake_fd());
     }
 

@@ -251,7 +251,7 @@ impl History {
         let files_end = files_end.min(through);
         assert!(files_end <= log.durable(), "what is read from the files is durable");
         let mut needs_files = files_end > after;
-        let mut source = HistorySource { files: None, records: records.into_iter(), committed };
+        let mut source = HistorySource::new(records, committed);
         let appended = self.appended.clone();
         let mut pace = Pace::new(Instant::now(), appended.get());
         let unreadable = Arc::clone(&self.unreadable);
@@ -260,7 +260,7 @@ impl History {
             let _ = &hold;
             if std::mem::take(&mut needs_files) {
                 // The files are opened here, on the helper thread, because that can block.
-                source.files = Some(LogReader::new(&dirs, after, files_end)?);
+                source.begin_with(LogReader::new(&dirs, after, files_end)?);
                 if let Some(time_ms) = reads_joint.then(|| logged_time(&dirs, after)).flatten() {
                     PeerExtension::Joint { zxid: after, time_ms }.packet().encode(out);
                 }

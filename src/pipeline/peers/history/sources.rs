@@ -15,13 +15,22 @@ use zkfast_wire::{
 /// A DIFF: a PROPOSAL for each record, and a COMMIT if it is committed (row Q50). Records from files precede those
 /// from memory.
 pub(super) struct HistorySource {
-    pub(super) files: Option<LogReader>,
-    pub(super) records: std::vec::IntoIter<(Zxid, Bytes)>,
+    files: Option<LogReader>,
+    records: std::vec::IntoIter<(Zxid, Bytes)>,
     /// The last record that gets a COMMIT.
-    pub(super) committed: Zxid,
+    committed: Zxid,
 }
 
 impl HistorySource {
+    pub(super) fn new(records: Vec<(Zxid, Bytes)>, committed: Zxid) -> Self {
+        Self { files: None, records: records.into_iter(), committed }
+    }
+
+    /// Sends the records of `files` before those in memory.
+    pub(super) fn begin_with(&mut self, files: LogReader) {
+        self.files = Some(files);
+    }
+
     /// Appends a piece of about `bytes`, and returns whether more follows. Fails if the files lack a record.
     pub(super) fn next_piece(&mut self, bytes: usize, out: &mut Vec<u8>) -> Result<bool, HistoryError> {
         let end = out.len() + bytes;
