@@ -68,8 +68,8 @@ pub mod internals {
             watches::{Interests, Modes, WatchTable},
         },
         peers::{
-            FailedSnapshots, LinkError, LinkOptions, Links, Names, PeerAddresses, PeerLinks, SnapshotEnd,
-            SnapshotReader, Source, Waker,
+            FailedSnapshots, LinkError, LinkOptions, LinkQueue, Links, Names, PeerAddresses, PeerLinks,
+            SnapshotEnd, SnapshotReader, Source, Waker,
         },
         pipeline::{
             Backlog, IntegrityOptions, LogDisk, MemberOptions, MemberSetup, MembersListener, Pipeline,

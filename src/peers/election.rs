@@ -420,8 +420,8 @@ impl ElectionPort {
         self.peers.get(&id)?.received_at()
     }
 
-    pub(super) fn metrics(&self, now: Instant) -> Vec<PeerMetrics> {
-        self.peers.values().map(|peer| peer.metrics(now)).collect()
+    pub(super) fn metrics(&self) -> Vec<PeerMetrics> {
+        self.peers.values().map(Peer::metrics).collect()
     }
 }
 

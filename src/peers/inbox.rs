@@ -27,8 +27,6 @@ pub(super) struct Inbox {
     /// Whether full-size packets are allowed: the remote server leads, or is a learner that was sent
     /// UPTODATE. Only such a learner sends requests and session touches.
     is_served: bool,
-    /// Whether consecutive packets of one type are returned as a batch.
-    batches: bool,
     /// The beginning of a packet that is not whole yet.
     rest: Vec<u8>,
 }
@@ -61,9 +59,9 @@ impl Garbage {
 }
 
 impl Inbox {
-    pub(super) fn new(direction: Direction, data_bytes_max: usize, batches: bool) -> Self {
+    pub(super) fn new(direction: Direction, data_bytes_max: usize) -> Self {
         let is_served = direction == Direction::ToLearner;
-        Self { direction, data_bytes_max, is_served, batches, rest: Vec::new() }
+        Self { direction, data_bytes_max, is_served, rest: Vec::new() }
     }
 
     /// Allows packets up to the full size limit from now on.
@@ -116,9 +114,7 @@ impl Inbox {
     }
 
     fn decode(&self, chunk: &Bytes) -> Result<Option<(Decoded, usize)>, DecodeError> {
-        if self.batches
-            && let Some((batch, taken)) = Batch::decode(chunk, self.data_bytes_max())
-        {
+        if let Some((batch, taken)) = Batch::decode(chunk, self.data_bytes_max()) {
             return Ok(Some((Decoded::Batch(batch), taken)));
         }
         let packet = Packet::decode(chunk, self.direction, self.data_bytes_max())?;
@@ -191,7 +187,7 @@ mod tests {
 
         for received_before in [&[][..], &joining] {
             let joined = || {
-                let mut inbox = Inbox::new(Direction::ToLeader, 1 << 20, true);
+                let mut inbox = Inbox::new(Direction::ToLeader, 1 << 20);
                 assert!(inbox.feed(received_before, |_| true).is_ok() && inbox.kept_bytes() == 0);
                 inbox
             };
@@ -206,7 +202,7 @@ mod tests {
         let mut long = Vec::new();
         let record = vec![7; 2 * JOINING_BYTES_MAX].into();
         Packet::Proposal { zxid: Zxid(1), record }.encode(&mut long);
-        let mut inbox = Inbox::new(Direction::ToLearner, 1 << 20, true);
+        let mut inbox = Inbox::new(Direction::ToLearner, 1 << 20);
         assert!(inbox.feed(&long[..long.len() - 1], |_| true).is_ok(), "a leader is who was dialled");
     }
 }

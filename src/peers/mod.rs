@@ -50,12 +50,16 @@ pub(crate) use names::SystemNames;
 pub use options::{LinkError, LinkOptions, PeerAddresses};
 pub use peer_links::PeerLinks;
 pub use poller::Waker;
+pub use quorum::LinkQueue;
 pub use snapshot::{FailedSnapshots, SnapshotEnd, SnapshotReader};
 pub use stream::Source;
 
-use crate::metrics::{LinkMetrics, MetricsRegistry, links::LinksMetrics, snapshot::LearnerStatus};
+use crate::metrics::{
+    LinkMetrics, MetricsRegistry,
+    links::{LinkFailureCounts, PeerMetrics},
+    snapshot::LearnerStatus,
+};
 use authentication::{FinishedHandshake, Opened};
-use bytes::Bytes;
 use callers::QuorumCallers;
 use context::{LinkContext, SocketOwner};
 use dial::DialEvent;
@@ -381,14 +385,18 @@ impl Links {
         Ok(())
     }
 
-    /// Metrics of all connections.
-    pub fn metrics(&self) -> LinksMetrics {
-        let now = Instant::now();
+    /// The election connections, by server.
+    pub fn peer_metrics(&self) -> Vec<PeerMetrics> {
+        self.election.metrics()
+    }
+
+    /// The connections that this server has closed or refused, on all ports.
+    pub fn failure_counts(&self) -> LinkFailureCounts {
         let (mut failure_counts, votes) = (self.quorum.failure_counts, self.election.failure_counts);
         failure_counts.garbage += votes.garbage;
         failure_counts.refused += votes.refused + self.context.authenticator.refused;
         failure_counts.silent += votes.silent;
-        LinksMetrics { links: self.quorum.metrics(now), peers: self.election.metrics(now), failure_counts }
+        failure_counts
     }
 }
 
@@ -423,10 +431,6 @@ impl PeerLinks for Links {
         let outcome = self.handle_ready();
         std::mem::swap(events, &mut self.context.events);
         outcome
-    }
-
-    fn enable_batches(&mut self) {
-        self.quorum.batches = true;
     }
 
     fn dial(&mut self, leader: ServerId) {
@@ -477,11 +481,6 @@ impl PeerLinks for Links {
         self.quorum.put(link, 1, &self.context, |outbox| put_packet(packet, outbox));
     }
 
-    fn send_proposal(&mut self, link: LinkId, zxid: Zxid, record: &Bytes) {
-        let head = wire::proposal_head(zxid, record.len());
-        self.quorum.put(link, 1, &self.context, |outbox| outbox.put_records(1, head, record));
-    }
-
     fn send_proposals(&mut self, link: LinkId, batch: &wire::Proposals) {
         let count = batch.len() as u64;
         self.quorum.put(link, count, &self.context, |outbox| {
@@ -491,11 +490,6 @@ impl PeerLinks for Links {
 
     fn send_request(&mut self, link: LinkId, request: wire::BorrowedRequest<'_>) {
         self.quorum.put(link, 1, &self.context, |outbox| outbox.put(1, |out| request.encode(out)));
-    }
-
-    fn send_inform(&mut self, link: LinkId, zxid: Zxid, record: &Bytes) {
-        let head = wire::inform_head(zxid, record.len());
-        self.quorum.put(link, 1, &self.context, |outbox| outbox.put_records(1, head, record));
     }
 
     fn send_acks(&mut self, link: LinkId, first: Zxid, last: Zxid) {
@@ -549,8 +543,8 @@ impl PeerLinks for Links {
         self.quorum.exceeded_limit.take_if(|(closed, _)| *closed == link).map(|(_, bytes)| bytes)
     }
 
-    fn queues_above(&self, bytes: usize) -> Vec<(LinkId, usize)> {
-        self.quorum.queues().filter(|(_, queued)| *queued > bytes).collect()
+    fn queues_above(&self, bytes: usize) -> Vec<LinkQueue> {
+        self.quorum.queues().filter(|queue| queue.queued_bytes > bytes).collect()
     }
 
     fn server_at(&self, link: LinkId) -> Option<ServerId> {

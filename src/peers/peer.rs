@@ -1,8 +1,8 @@
 //! One server on the election port: its connection, the one message that waits for it, and when to dial it again.
 
 use super::{authentication::Opened, context::LinkContext, dial::Dial, poller::Token};
-use crate::metrics::links::{PeerMetrics, Traffic};
-use bytes::Bytes;
+use crate::metrics::links::PeerMetrics;
+use bytes::{Buf, Bytes};
 use std::{
     io::{self, Read, Write},
     net::{IpAddr, SocketAddr, TcpStream},
@@ -82,7 +82,7 @@ pub(super) struct Peer {
     backoff: Duration,
     state: PeerState,
     connects: u64,
-    traffic: Traffic,
+    votes_sent: u64,
 }
 
 impl Peer {
@@ -224,9 +224,7 @@ impl Peer {
 
     pub(super) fn read(&mut self, scratch: &mut [u8]) -> io::Result<usize> {
         let connection = self.connection.as_mut().expect("only connected peers are read");
-        let read = (&*connection.stream).read(scratch)?;
-        self.traffic.bytes_received += read as u64;
-        Ok(read)
+        (&*connection.stream).read(scratch)
     }
 
     /// Splits received bytes into messages, and passes each to `take` (row Q15).
@@ -245,7 +243,6 @@ impl Peer {
                 Err(error) => break Err(error.length),
             };
             take(Bytes::copy_from_slice(message));
-            self.traffic.packets_received += 1;
             at += frame::LENGTH_BYTES + message.len();
         };
         connection.inbox.drain(..at);
@@ -261,15 +258,12 @@ impl Peer {
         loop {
             if connection.out.is_empty() {
                 let Some(message) = self.queued.take() else { break };
-                self.traffic.packets_sent += 1;
+                self.votes_sent += 1;
                 connection.out = message;
             }
             match (&*connection.stream).write(&connection.out) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(sent) => {
-                    self.traffic.bytes_sent += sent as u64;
-                    let _ = connection.out.split_to(sent);
-                }
+                Ok(sent) => connection.out.advance(sent),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
@@ -326,13 +320,12 @@ impl Peer {
         self.dial.as_ref().map(Dial::next_deadline).or(self.retry_at.filter(|_| may_call))
     }
 
-    pub(super) fn metrics(&self, now: Instant) -> PeerMetrics {
+    pub(super) fn metrics(&self) -> PeerMetrics {
         PeerMetrics {
             server: self.id,
-            address: self.connection.as_ref().map(|connection| connection.address),
-            up_ms: self.connection_age(now).map(|age| age.as_millis() as u64),
+            is_up: self.is_up(),
             connects: self.connects,
-            traffic: self.traffic,
+            votes_sent: self.votes_sent,
             error: match &self.state {
                 PeerState::Unknown | PeerState::Up(_) => None,
                 PeerState::Lost(reason) | PeerState::Unreachable(reason) => Some(reason.clone()),

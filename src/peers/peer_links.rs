@@ -4,9 +4,8 @@
 //! [`Links`](super::Links) carries them over sockets. The simulator of the whole server (`tests/simulators/turns`) has links of its own, which
 //! delay and break as a seed decides. The choice is made when the server is built, so that no packet pays for it.
 
-use super::{LinkError, SnapshotEnd, SnapshotReader, Source, Waker};
+use super::{LinkError, LinkQueue, SnapshotEnd, SnapshotReader, Source, Waker};
 use crate::metrics::{LinkMetrics, snapshot::LearnerStatus};
-use bytes::Bytes;
 use std::{io, time::Duration};
 use zkfast_wire::{
     Notification, Packet, ServerId, Zxid,
@@ -31,15 +30,13 @@ pub trait PeerLinks {
     /// If the kernel refuses to wait: the process cannot go on.
     fn sleep(&mut self, limit: Duration) -> Result<(), LinkError>;
 
-    /// Appends what has happened since the last call: Up, Down, DialFailed, Packet, Transferred, PeerUp, PeerDown,
-    /// Notification. Reads a bounded part of each socket that the last [`sleep`](Self::sleep) found ready.
+    /// Appends what has happened since the last call: Up, Down, DialFailed, Packet, Batch, Transferred,
+    /// PeerUp, PeerDown, Notification. Reads a bounded part of each socket that the last
+    /// [`sleep`](Self::sleep) found ready.
     ///
     /// # Errors
     /// If the last attempt to bind a port has failed.
     fn receive(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError>;
-
-    /// Allows [`receive`](Self::receive) to return Batch events. Call it before the first link is up.
-    fn enable_batches(&mut self);
 
     /// Connects to a server's quorum port, resolving its names anew. Up or DialFailed follows, unless another dial is
     /// asked for before.
@@ -66,21 +63,16 @@ pub trait PeerLinks {
     /// [`receive`](Self::receive).
     fn notify(&mut self, to: ServerId, notification: Notification);
 
-    /// Queues a packet. A record in it is not copied. On a link that has gone this does nothing: its Down is on the way. UPTODATE
-    /// opens the link for forwarded client requests; before that a long packet of a learner closes it.
+    /// Queues a packet. A record in it is not copied (rows Q31, Q37). On a link that has gone this does
+    /// nothing: its Down is on the way. UPTODATE opens the link for forwarded client requests; before that a
+    /// long packet of a learner closes it.
     fn send(&mut self, link: LinkId, packet: &Packet);
-
-    /// Queues a PROPOSAL; the record goes by reference (row Q31).
-    fn send_proposal(&mut self, link: LinkId, zxid: Zxid, record: &Bytes);
 
     /// Queues a PROPOSAL for each transaction.
     fn send_proposals(&mut self, link: LinkId, batch: &Proposals);
 
     /// Queues a REQUEST.
     fn send_request(&mut self, link: LinkId, request: BorrowedRequest<'_>);
-
-    /// Queues an INFORM; the record goes by reference (row Q37).
-    fn send_inform(&mut self, link: LinkId, zxid: Zxid, record: &Bytes);
 
     /// Queues an ACK for each zxid from `first` through `last`, which are of one epoch.
     fn send_acks(&mut self, link: LinkId, first: Zxid, last: Zxid);
@@ -123,8 +115,8 @@ pub trait PeerLinks {
     /// bytes.
     fn take_exceeded_limit(&mut self, link: LinkId) -> Option<usize>;
 
-    /// The links for which more than so many bytes are queued, with their bytes.
-    fn queues_above(&self, bytes: usize) -> Vec<(LinkId, usize)>;
+    /// The send queues that hold more than `bytes`.
+    fn queues_above(&self, bytes: usize) -> Vec<LinkQueue>;
 
     /// The server at the other end of a link, if known.
     fn server_at(&self, link: LinkId) -> Option<ServerId>;

@@ -122,6 +122,15 @@ const RELAYED_BYTES_MAX: usize = 1 << 20;
 /// markerPacketInterval).
 const TIMED_ONE_IN: u64 = 1000;
 
+/// The present state of a link's send queue.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkQueue {
+    pub(crate) link: LinkId,
+    pub(crate) queued_bytes: usize,
+    /// The bytes sent since the link came up.
+    pub(crate) sent_bytes: u64,
+}
+
 /// Statistics of a learner's send queue (row O105).
 #[derive(Default)]
 struct Queue {
@@ -158,8 +167,6 @@ pub(super) struct QuorumPort {
     queues: BTreeMap<ServerId, Queue>,
     /// A reused buffer for the transfers that one write completes.
     marks: Vec<Zxid>,
-    /// Whether new links decode consecutive packets as batches.
-    pub(super) batches: bool,
 }
 
 impl QuorumPort {
@@ -208,7 +215,7 @@ impl QuorumPort {
             up_at: context.now,
             received_at: context.now,
             incoming: Incoming::Packets,
-            inbox: Inbox::new(direction, context.options.packet_bytes_max, self.batches),
+            inbox: Inbox::new(direction, context.options.packet_bytes_max),
             outbox: Outbox::default(),
             wants_write: false,
             is_paused: false,
@@ -239,8 +246,12 @@ impl QuorumPort {
 
     pub(super) fn dial_event(&mut self, event: DialEvent, context: &mut LinkContext) {
         let Some((leader, ref mut dial)) = self.dial else { return };
-        if let Some(opened) = dial.handle(event, context) {
-            self.opened(leader, opened, context);
+        let Some(opened) = dial.handle(event, context) else { return };
+        dial.cancel(context);
+        self.dial = None;
+        let address = opened.address;
+        if let Err(error) = self.up(opened, Some(leader), Port::Quorum, context) {
+            self.dial_failed(leader, &DialFailure::Connect(address, error.to_string()), context);
         }
     }
 
@@ -254,17 +265,6 @@ impl QuorumPort {
     pub(super) fn advance(&mut self, context: &mut LinkContext) {
         let Some((leader, ref mut dial)) = self.dial else { return };
         if let Err(failure) = dial.progress(context) {
-            self.dial_failed(leader, &failure, context);
-        }
-    }
-
-    fn opened(&mut self, leader: ServerId, opened: Opened, context: &mut LinkContext) {
-        if let Some((_, mut dial)) = self.dial.take() {
-            dial.cancel(context);
-        }
-        let address = opened.address;
-        if let Err(error) = self.up(opened, Some(leader), Port::Quorum, context) {
-            let failure = DialFailure::Connect(address, error.to_string());
             self.dial_failed(leader, &failure, context);
         }
     }
@@ -604,9 +604,12 @@ impl QuorumPort {
         }
     }
 
-    /// Each link with the bytes that wait for it.
-    pub(super) fn queues(&self) -> impl Iterator<Item = (LinkId, usize)> {
-        self.links.iter().map(|(id, link)| (*id, link.outbox.waiting_bytes()))
+    pub(super) fn queues(&self) -> impl Iterator<Item = LinkQueue> {
+        self.links.iter().map(|(id, link)| LinkQueue {
+            link: *id,
+            queued_bytes: link.outbox.waiting_bytes(),
+            sent_bytes: link.traffic.bytes_sent,
+        })
     }
 
     pub(super) fn server_at(&self, id: LinkId) -> Option<ServerId> {

@@ -38,7 +38,7 @@ use super::{
     fatal::or_end,
     options::{LogDisk, MemberOptions},
     owners::Owners,
-    replication::{Replication, admission::LinkQueue},
+    replication::Replication,
     roles::ServingRole,
     store::ReplicatedStore,
 };
@@ -162,8 +162,7 @@ fn find_invalid(zxid: Zxid, record: &[u8]) -> Option<(Zxid, String)> {
 
 impl<L: PeerLinks> Peers<L> {
     /// Starts from the recovered log in `options`.
-    pub(super) fn new(options: MemberOptions, mut links: L, doorbell: Doorbell, clock: Clock) -> Self {
-        links.enable_batches();
+    pub(super) fn new(options: MemberOptions, links: L, doorbell: Doorbell, clock: Clock) -> Self {
         Self {
             links,
             doorbell,
@@ -508,11 +507,7 @@ impl<L: PeerLinks> Peers<L> {
     pub(super) fn watch_queues<F: LogDisk>(&self, owners: &mut Owners<F>, is_leader: bool) {
         let Owners { context, store, .. } = owners;
         let resume_bytes = context.budget.link_resume_bytes();
-        // The metrics are collected only while a queue is long, which is rare.
-        let has_long_queue = is_leader && !self.links.queues_above(resume_bytes).is_empty();
-        let links = if has_long_queue { self.links.link_metrics() } else { Vec::new() };
-        let mut queues = Vec::from_iter(links.iter().map(LinkQueue::of));
-        queues.retain(|queue| queue.queued_bytes > resume_bytes);
+        let mut queues = if is_leader { self.links.queues_above(resume_bytes) } else { Vec::new() };
         queues.retain(|queue| !store.replication.node().learners().is_observer(queue.link));
         for link in store.admission.watch_links(&queues, context.now_ms) {
             log::warn!(

@@ -5,7 +5,7 @@
 
 use crate::{
     memory::brake::queued_bytes_max,
-    metrics::LinkMetrics,
+    peers::LinkQueue,
     pipeline::{
         memory::quorum::{VALID_MS, WriteSums},
         pause::Pause,
@@ -188,25 +188,6 @@ impl WriteAdmission {
     }
 }
 
-/// The send queue of a follower's link.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::pipeline) struct LinkQueue {
-    pub(in crate::pipeline) link: LinkId,
-    pub(in crate::pipeline) queued_bytes: usize,
-    /// The bytes sent since the link came up.
-    sent_bytes: u64,
-}
-
-impl LinkQueue {
-    pub(in crate::pipeline) const fn of(link: &LinkMetrics) -> Self {
-        Self {
-            link: LinkId(link.link),
-            queued_bytes: link.queued_bytes as usize,
-            sent_bytes: link.traffic.bytes_sent,
-        }
-    }
-}
-
 /// Pauses writes for a follower that is slightly slower than the quorum, but not for a much slower one or a dead one.
 ///
 /// The limit of writes in flight keeps the queues of the quorum's followers short. Any other follower drifts
@@ -251,10 +232,6 @@ enum Stage {
 }
 
 impl LongQueue {
-    const fn new(queue: &LinkQueue) -> Self {
-        Self { link: queue.link, stage: Stage::Growing, sent_bytes: queue.sent_bytes, silent_ms: 0 }
-    }
-
     fn update(&mut self, queue: &LinkQueue, idle_ms: u64, pause_bytes: usize) {
         self.silent_ms = if queue.sent_bytes == self.sent_bytes { self.silent_ms + idle_ms } else { 0 };
         self.sent_bytes = queue.sent_bytes;
@@ -303,7 +280,8 @@ impl LinkThrottle {
             match self.long_queues.iter_mut().find(|long| long.link == queue.link) {
                 Some(long) => long.update(queue, idle_ms, self.pause_bytes),
                 None => {
-                    let mut long = LongQueue::new(queue);
+                    let mut long =
+                        LongQueue { link: queue.link, stage: Stage::Growing, sent_bytes: 0, silent_ms: 0 };
                     long.update(queue, 0, self.pause_bytes);
                     self.long_queues.push(long);
                 }

@@ -132,13 +132,8 @@ impl SessionTable {
         assert!(earlier.is_none_or(|earlier| earlier == connection), "a session leaves one connection first");
     }
 
-    /// Detaches the previous connection of a resumed session, and returns it to be closed.
-    pub(super) fn leave(&mut self, session: SessionId, for_connection: ConnectionId) -> Option<ConnectionId> {
-        if self.connection(session)? == for_connection { None } else { self.leave_any(session) }
-    }
-
-    /// Detaches the connection of a session that has moved to another server.
-    pub(super) fn leave_any(&mut self, session: SessionId) -> Option<ConnectionId> {
+    /// Detaches the connection of a session that has moved, and returns it to be closed.
+    pub(super) fn leave(&mut self, session: SessionId) -> Option<ConnectionId> {
         let earlier = self.forget(session)?;
         self.left.insert(earlier);
         Some(earlier)
@@ -209,7 +204,7 @@ impl SessionTable {
     /// Detaches the connections of sessions that have moved to other servers, and returns them to be closed.
     pub(super) fn leave_moved(&mut self) -> Vec<ConnectionId> {
         let moved = std::mem::take(&mut self.moved).into_keys();
-        moved.filter_map(|session| self.leave_any(session)).collect()
+        moved.filter_map(|session| self.leave(session)).collect()
     }
 
     /// The sessions that were resumed on their connections here, each with the timeout of that connection, milliseconds.

@@ -42,14 +42,14 @@ impl ServedClients {
     /// 2. The client reconnects to core 1, writes again and gets the reply.
     /// 3. Core 0's lane is drained, and an older write overwrites the newer one.
     pub(in crate::pipeline) fn leave_earlier(&mut self, session: SessionId, for_connection: ConnectionId) {
-        if let Some(earlier) = self.sessions.leave(session, for_connection) {
-            self.fanout.close(earlier, CloseReason::SessionMoved);
+        if self.sessions.connection(session) != Some(for_connection) {
+            self.close_left_connection(session);
         }
     }
 
-    /// Closes the connection of a session that has moved to another server.
+    /// Closes the connection of a session that has moved to another connection or server.
     pub(in crate::pipeline) fn close_left_connection(&mut self, session: SessionId) {
-        if let Some(earlier) = self.sessions.leave_any(session) {
+        if let Some(earlier) = self.sessions.leave(session) {
             self.fanout.close(earlier, CloseReason::SessionMoved);
         }
     }

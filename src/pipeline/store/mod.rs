@@ -223,9 +223,5 @@ impl ReplicatedStore {
 
 /// Whether a server votes in the committed or in the pending configuration.
 pub(super) fn votes(replication: &Replication, server: ServerId) -> bool {
-    let votes_in = |ensemble: &Ensemble| ensemble.member(server).is_some_and(|member| !member.observer);
-    replication
-        .node()
-        .membership()
-        .is_some_and(|members| votes_in(members.committed()) || members.pending().is_some_and(votes_in))
+    replication.node().membership().is_some_and(|members| members.votes(server))
 }

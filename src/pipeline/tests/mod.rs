@@ -195,7 +195,7 @@ fn late_touch_of_abandoned_connection_is_ignored() {
     let touch = |connection| Touched { connection, session, timeout_ms: 100_000, at_ms: 1, is_copy: false };
     sessions.connect_only(session, old);
     assert!(sessions.is_current(&touch(old)));
-    assert_eq!(sessions.leave(session, new), Some(old));
+    assert_eq!(sessions.leave(session), Some(old));
     sessions.connect_only(session, new);
     sessions.disconnect(session, new);
     assert!(!sessions.is_current(&touch(old)) && sessions.is_current(&touch(new)));

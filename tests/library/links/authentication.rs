@@ -21,7 +21,7 @@ use zkfast::internals::{LinkOptions, PeerAddresses, PeerLinks};
 use zkfast_config::{Config, JavaFlags};
 use zkfast_tls::quorum::security::LinkSecurity;
 use zkfast_wire::{
-    ServerId, Zxid,
+    Packet, ServerId, Zxid,
     login::{LoginPacket, LoginStatus},
 };
 use zkfast_zab::Event;
@@ -95,7 +95,7 @@ impl Papers {
 const LISTS: &str = "ssl.quorum.crl=true\nssl.quorum.crl.location=HERE/ca.crl\n";
 
 fn refused(host: &Host) -> u64 {
-    host.links.metrics().failure_counts.refused
+    host.links.failure_counts().refused
 }
 
 /// Whether a packet of the learner reaches the leader over a new link. Otherwise that link has ended.
@@ -143,7 +143,7 @@ fn last_tls_record_is_flushed_without_further_writes() {
     // The first round counts how many the sockets take; those around that number end with one that is half sent.
     let mut taken = 0;
     while leader.links.link_metrics()[0].queued_bytes == 0 {
-        leader.links.send_proposal(down, Zxid(1), &record);
+        leader.links.send(down, &Packet::Proposal { zxid: Zxid(1), record: record.clone() });
         leader.links.flush();
         taken += 1;
     }
@@ -153,7 +153,7 @@ fn last_tls_record_is_flushed_without_further_writes() {
         let [one, two] = [1, 2].map(|id| papers.open(&ensemble, id, &tls("good")));
         let (mut leader, down, mut learner, _) = learners::connect(one, two);
         for _ in 0..count {
-            leader.links.send_proposal(down, Zxid(1), &record);
+            leader.links.send(down, &Packet::Proposal { zxid: Zxid(1), record: record.clone() });
             leader.links.flush();
         }
         run(&mut [&mut learner, &mut leader], "the last one", |hosts| hosts[0].packets().count() == count);
@@ -184,7 +184,7 @@ fn unauthenticated_peer_changes_nothing() {
             assert!(!gets_through(&mut other, &mut one), "{lines}");
             other.mean(one.id, vote(2, 9));
             run(&mut [&mut other, &mut one], &lines, |hosts| {
-                hosts[0].links.metrics().peers[0].error.is_some()
+                hosts[0].links.peer_metrics()[0].error.is_some()
             });
             assert_eq!(one.events, [], "{lines}");
         }
@@ -213,7 +213,7 @@ fn a_member_that_is_refused_learns_why() {
                     &mut [&mut refused, &mut refusing],
                     &format!("{alert} at server {id}, {version}"),
                     |hosts| {
-                        hosts[0].links.metrics().peers[0]
+                        hosts[0].links.peer_metrics()[0]
                             .error
                             .as_ref()
                             .is_some_and(|error| error.contains(alert))

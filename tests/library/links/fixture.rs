@@ -27,6 +27,23 @@ pub struct Host {
     pub bell: UnixStream,
 }
 
+/// Appends the new events, with each batch as its single packets. How packets fall into batches depends on
+/// the timing.
+pub fn receive_packets(links: &mut Links, events: &mut Vec<Event>) {
+    let mut received = Vec::new();
+    links.receive(&mut received).expect("bound ports");
+    for event in received {
+        let Event::Batch { link, batch } = event else {
+            events.push(event);
+            continue;
+        };
+        let Ok(()) = batch.try_for_each(|packet| {
+            events.push(Event::Packet { link, packet });
+            Ok::<(), std::convert::Infallible>(())
+        });
+    }
+}
+
 /// Servers 1 to `count` on loopback.
 pub fn ensemble(count: i64) -> PeerAddresses {
     (1..=count).map(|id| (ServerId(id), vec![address("127.0.0.1")])).collect()
@@ -65,7 +82,7 @@ impl Host {
         let first = self.events.len();
         self.links.flush();
         self.links.sleep(TURN).expect("epoll");
-        self.links.receive(&mut self.events).expect("bound ports");
+        receive_packets(&mut self.links, &mut self.events);
         for (peer, notification) in &self.means {
             if self.events[first..].contains(&Event::PeerUp { peer: *peer }) {
                 self.links.notify(*peer, notification.clone());

@@ -54,7 +54,7 @@ pub fn send_all_sizes((mut leader, down, mut learner, up): (Host, LinkId, Host, 
     let mut expected = Vec::new();
     for (counter, bytes) in (1_u32..).zip([0, 1, 1023, 1024, 1025, 70_000, 3 << 20, 5]) {
         let (zxid, record) = (Zxid::new(Epoch(1), counter), Bytes::from(vec![counter as u8; bytes]));
-        leader.links.send_proposal(down, zxid, &record);
+        leader.links.send(down, &Packet::Proposal { zxid, record: record.clone() });
         leader.links.send_commits(down, zxid, zxid);
         expected.extend([Packet::Proposal { zxid, record }, Packet::Commit { zxid }]);
     }
@@ -70,9 +70,9 @@ pub fn send_all_sizes((mut leader, down, mut learner, up): (Host, LinkId, Host, 
     run(&mut [&mut learner, &mut leader], "the end of the transfer", |hosts| {
         hosts[1].has(&Event::Transferred { link: down, through: Zxid(9) })
     });
-    let figures = leader.links.metrics();
-    assert_eq!((figures.links[0].server, figures.links[0].queued_bytes), (Some(ServerId(1)), 0));
-    assert_eq!(figures.links[0].queued_packets, 0);
+    let figures = leader.links.link_metrics();
+    assert_eq!((figures[0].server, figures[0].queued_bytes), (Some(ServerId(1)), 0));
+    assert_eq!(figures[0].queued_packets, 0);
 }
 
 /// Bytes of these packets, one behind the other.
@@ -163,7 +163,7 @@ fn garbage_closes_its_link() {
         let _ = stream.write_all(&bytes);
         run(&mut [&mut host], "the end of a stranger", is_down(link));
     }
-    assert_eq!(host.links.metrics().failure_counts.garbage, 5);
+    assert_eq!(host.links.failure_counts().garbage, 5);
     assert_eq!(host.packets().count(), 0);
     let (mut stream, link) = caller(&mut host, &ensemble);
     stream.write_all(&encoded(&acks(1, 1))).expect("an open connection");
@@ -192,7 +192,7 @@ fn unserved_learner_cannot_send_large_packets() {
     host.links.send(link, &Packet::UpToDate);
     learner.write_all(&long[..half]).expect("an open connection");
     run(&mut [&mut host], "the first half", |hosts| {
-        let learner = &hosts[0].links.metrics().links[0];
+        let learner = &hosts[0].links.link_metrics()[0];
         learner.traffic.bytes_received == half as u64
     });
     learner.write_all(&long[half..]).expect("an open connection");
@@ -214,19 +214,19 @@ fn learners_together_keep_no_more_than_the_bound() {
         host.links.send(link, &Packet::UpToDate);
         stream.write_all(&long[..bytes]).expect("an open connection");
         run(&mut [&mut *host], "a beginning", |hosts| {
-            let figures = hosts[0].links.metrics();
+            let figures = hosts[0].links.link_metrics();
             let has_come =
                 |at: &zkfast_runtime::metrics::links::LinkMetrics| at.traffic.bytes_received == bytes as u64;
-            figures.links.iter().find(|at| at.link == link.0).is_some_and(has_come)
+            figures.iter().find(|at| at.link == link.0).is_some_and(has_come)
         });
         (stream, link)
     };
     let (_first, largest) = begun(&mut host, 60_000);
     let (mut second, _) = begun(&mut host, 39_000);
-    assert_eq!(host.links.metrics().links.len(), 2);
+    assert_eq!(host.links.link_metrics().len(), 2);
     let (mut third, _) = begun(&mut host, 20_000);
     run(&mut [&mut host], "the end of the largest", is_down(largest));
-    assert_eq!(host.links.metrics().failure_counts.garbage, 1);
+    assert_eq!(host.links.failure_counts().garbage, 1);
     second.write_all(&long[39_000..]).expect("an open connection");
     third.write_all(&long[20_000..]).expect("an open connection");
     run(&mut [&mut host], "the others", |hosts| hosts[0].packets().count() == 2);
@@ -243,15 +243,15 @@ fn a_learner_that_never_reads_is_closed() {
     let record = Bytes::from(vec![7; 100_000]);
     let mut queued_max = 0;
     for counter in 1..=10_000 {
-        host.links.send_proposal(link, Zxid(counter), &record);
+        host.links.send(link, &Packet::Proposal { zxid: Zxid(counter), record: record.clone() });
         host.turn();
-        let figures = host.links.metrics();
-        let Some(figure) = figures.links.first() else { break };
+        let figures = host.links.link_metrics();
+        let Some(figure) = figures.first() else { break };
         queued_max = queued_max.max(figure.queued_bytes);
         assert!(counter < 10_000, "a gigabyte waits");
     }
     run(&mut [&mut host], "the end of the learner", is_down(link));
-    assert_eq!(host.links.metrics().failure_counts.overflows, 1);
+    assert_eq!(host.links.failure_counts().overflows, 1);
     assert!((3 << 20..5 << 20).contains(&queued_max), "{queued_max} bytes waited");
     drop(stream);
 }
@@ -266,7 +266,7 @@ fn a_learner_may_read_slowly() {
     let records: Vec<Bytes> =
         (0..100_usize).map(|index| Bytes::from(vec![index as u8; index * 997])).collect();
     for (record, counter) in records.iter().zip(1..) {
-        host.links.send_proposal(link, Zxid(counter), record);
+        host.links.send(link, &Packet::Proposal { zxid: Zxid(counter), record: record.clone() });
     }
     host.links.mark_transferred(link, Zxid(100));
     let mut bytes = Vec::new();
@@ -315,7 +315,7 @@ fn stream_keeps_its_position_among_packets() {
     for counter in 10_000..10_100 {
         leader.links.send(down, &Packet::Commit { zxid: Zxid(counter) });
     }
-    assert!(leader.links.metrics().links[0].is_transferring);
+    assert!(leader.links.link_metrics()[0].is_transferring);
     run(&mut [&mut learner, &mut leader], "the live traffic", |hosts| {
         hosts[0].packets().last() == Some(&Packet::Commit { zxid: Zxid(10_099) })
             && hosts[1].events.iter().any(|event| matches!(event, Event::Transferred { .. }))
@@ -330,7 +330,7 @@ fn stream_keeps_its_position_among_packets() {
     }
     assert!(history.len() >= 2000 && live.iter().all(|packet| matches!(packet, Packet::Commit { .. })));
     assert!(leader.has(&Event::Transferred { link: down, through: Zxid(2000) }));
-    assert!(!leader.links.metrics().links[0].is_transferring);
+    assert!(!leader.links.link_metrics()[0].is_transferring);
 }
 
 /// Danger: reading ahead for a learner that does not read fills the memory; its thread lives for ever.
@@ -376,7 +376,7 @@ fn a_stream_that_fails_closes_its_link() {
     run(&mut [&mut learner, &mut leader], "both ends down", |hosts| {
         hosts[0].has(&Event::Down { link: up }) && hosts[1].has(&Event::Down { link: down })
     });
-    assert_eq!(leader.links.metrics().failure_counts.failed_transfers, 1);
+    assert_eq!(leader.links.failure_counts().failed_transfers, 1);
     assert!(!leader.events.iter().any(|event| matches!(event, Event::Transferred { .. })));
 
     let (mut leader, down, mut learner, up) = connected();
@@ -437,12 +437,12 @@ fn learners_beyond_the_limit_are_refused() {
     settings.links_max = 3;
     let mut host = Host::open(settings);
     let mut crowd: Vec<TcpStream> = (0..8).map(|_| host.call_quorum_port(&ensemble)).collect();
-    run(&mut [&mut host], "refusals", |hosts| hosts[0].links.metrics().failure_counts.refused == 5);
-    assert_eq!(host.links.metrics().links.len(), 3);
+    run(&mut [&mut host], "refusals", |hosts| hosts[0].links.failure_counts().refused == 5);
+    assert_eq!(host.links.link_metrics().len(), 3);
     crowd.remove(0);
-    run(&mut [&mut host], "room", |hosts| hosts[0].links.metrics().links.len() == 2);
+    run(&mut [&mut host], "room", |hosts| hosts[0].links.link_metrics().len() == 2);
     caller(&mut host, &ensemble);
-    assert_eq!(host.links.metrics().links.len(), 3);
+    assert_eq!(host.links.link_metrics().len(), 3);
 }
 
 /// Danger: the pipeline sleeps though it is wanted, or is kept awake by a bell that was heard.

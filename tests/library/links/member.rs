@@ -120,7 +120,7 @@ impl Driver {
         while !stop.load(Ordering::Acquire) {
             self.links.flush();
             self.links.sleep(Duration::from_millis(self.node.tick_every_ms().min(20))).expect("epoll");
-            self.links.receive(&mut events).expect("bound ports");
+            super::fixture::receive_packets(&mut self.links, &mut events);
             self.install();
             events.push(Event::Tick);
             self.step_all(events.drain(..).collect());
@@ -186,12 +186,12 @@ impl Driver {
             Effect::SendCommits { link, first, last } => self.links.send_commits(link, first, last),
             Effect::SendInforms { link, first, last } => {
                 for (zxid, record) in self.log.range(first..=last) {
-                    self.links.send_inform(link, *zxid, record);
+                    self.links.send(link, &Packet::Inform { zxid: *zxid, record: record.clone() });
                 }
             }
             Effect::SendHistory { link, after, through, committed } => {
                 for (zxid, record) in self.log.range(Zxid(after.0 + 1)..=through) {
-                    self.links.send_proposal(link, *zxid, record);
+                    self.links.send(link, &Packet::Proposal { zxid: *zxid, record: record.clone() });
                     if *zxid <= committed {
                         self.links.send_commits(link, *zxid, *zxid);
                     }

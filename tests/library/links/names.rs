@@ -82,8 +82,8 @@ fn a_name_that_does_not_resolve_yet_is_looked_up_again() {
     run(&mut [&mut first], "failures", |hosts| {
         book.lookups() >= 3 && hosts[0].has(&Event::DialFailed { leader: ServerId(2) })
     });
-    let error = first.links.metrics().peers[0].error.clone().expect("a error");
-    assert!(error.contains("'peer.test' does not resolve: no such name"), "{error}");
+    let trouble = first.links.peer_metrics()[0].error.clone().expect("a trouble");
+    assert!(trouble.contains("'peer.test' does not resolve: no such name"), "{trouble}");
     let mut second = Host::open(options(&own, 2));
     book.write(Entry::Is(Ipv4Addr::LOCALHOST.into()));
     run(&mut [&mut first, &mut second], "a vote", |hosts| hosts[1].votes().count() > 0);
@@ -156,7 +156,7 @@ fn each_dial_looks_the_name_up_anew() {
     // An earlier dial could share a lookup that began before the move, and only Zab repeats a failed dial.
     first.links.dial(ServerId(2));
     run(&mut [&mut first, &mut second], "a link elsewhere", |hosts| hosts[0].link().is_some());
-    assert_eq!(first.links.metrics().links[0].address.ip(), elsewhere);
+    assert_eq!(first.links.link_metrics()[0].address.ip(), elsewhere);
 }
 
 /// Danger: no leader can be elected while the name service is down. Server 1 has never dialled server 2 before.

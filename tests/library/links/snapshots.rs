@@ -88,7 +88,9 @@ pub fn send_snapshot((mut leader, down, mut learner, up): (Host, LinkId, Host, L
     };
     leader.links.stream(down, Zxid(9), Box::new(source)).expect("a thread");
     for counter in 10..20 {
-        leader.links.send_proposal(down, Zxid(counter), &Bytes::from_static(b"record"));
+        leader
+            .links
+            .send(down, &Packet::Proposal { zxid: Zxid(counter), record: Bytes::from_static(b"record") });
     }
     run(&mut [&mut learner, &mut leader], "SNAP", |hosts| hosts[0].packets().count() == 1);
     let reader = learner.links.take_snapshot_reader(up).expect("an image");
@@ -188,7 +190,7 @@ fn incomplete_snapshot_closes_its_link() {
         let error = await_snapshot(&mut [&mut learner], &receiver).expect_err("no image");
         assert_eq!(error.kind(), expected, "{error}");
         run(&mut [&mut learner], "the end of the link", |hosts| hosts[0].has(&Event::Down { link }));
-        assert_eq!(learner.links.metrics().failure_counts.failed_transfers, 1);
+        assert_eq!(learner.links.failure_counts().failed_transfers, 1);
     }
 }
 

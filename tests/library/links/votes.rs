@@ -46,8 +46,8 @@ fn five_peers_receive_each_others_votes() {
         hosts.iter().all(|host| (1..=5).all(|from| heard(host, from, 1)))
     });
     for host in &hosts {
-        let figures = host.links.metrics();
-        assert!(figures.peers.iter().all(|peer| peer.up_ms.is_some()), "{figures:?}");
+        let figures = host.links.peer_metrics();
+        assert!(figures.iter().all(|peer| peer.is_up), "{figures:?}");
         assert!(
             !host.events.iter().any(|event| matches!(event, Event::PeerDown { .. })),
             "{:?}",
@@ -83,8 +83,8 @@ fn only_the_newest_vote_is_queued() {
     first.links.notify(ServerId(2), vote(1, 4));
     run(&mut [&mut first, &mut again], "a new vote", |hosts| heard(hosts[1], 1, 4));
     assert_eq!(again.votes().count(), 1, "nothing old");
-    let peer = &first.links.metrics().peers[0];
-    assert_eq!((peer.connects, peer.traffic.packets_sent, &peer.error), (2, 2, &None));
+    let peer = &first.links.peer_metrics()[0];
+    assert_eq!((peer.connects, peer.votes_sent, &peer.error), (2, 2, &None));
 }
 
 /// Danger: bytes that come one by one, or all at once, are taken for other messages.
@@ -144,7 +144,7 @@ fn the_longest_vote_is_taken_and_the_newer_connection_kept() {
     host.links.notify(ServerId(7), vote(1, 9));
     host.turn();
     assert_eq!(read_vote(&mut newer).election_epoch, 9);
-    assert_eq!(host.links.metrics().failure_counts.garbage, 0);
+    assert_eq!(host.links.failure_counts().garbage, 0);
 }
 
 /// Danger: a stranger on the election port costs memory, or a place that a server needs (R19).
@@ -169,9 +169,9 @@ fn invalid_callers_are_disconnected() {
         stream.write_all(&bytes).expect("an open connection");
         await_end(&mut stream, &mut host);
     }
-    assert_eq!(host.links.metrics().failure_counts.garbage, 6);
+    assert_eq!(host.links.failure_counts().garbage, 6);
     assert!(
-        host.links.metrics().peers.iter().all(|peer| peer.server == ServerId(2)),
+        host.links.peer_metrics().iter().all(|peer| peer.server == ServerId(2)),
         "strangers are forgotten"
     );
 
@@ -181,7 +181,7 @@ fn invalid_callers_are_disconnected() {
     let mut half = host.call_election_port(&ensemble);
     half.write_all(&greeting(3, &["127.0.0.1:1".to_owned()])[..21]).expect("an open connection");
     await_end(&mut half, &mut host);
-    assert_eq!(host.links.metrics().failure_counts.silent, 2);
+    assert_eq!(host.links.failure_counts().silent, 2);
 
     // One that says that it is this server: a second one with its myid.
     let mut same = host.call_election_port(&ensemble);
@@ -207,7 +207,7 @@ fn a_crowd_of_callers_does_not_keep_servers_out() {
     let mut peer = Host::open(options(&ensemble, 2));
     peer.links.notify(ServerId(1), vote(2, 1));
     run(&mut [&mut host, &mut peer], "a vote through the crowd", |hosts| heard(hosts[0], 2, 1));
-    assert!(host.links.metrics().failure_counts.refused >= 100, "{:?}", host.links.metrics().failure_counts);
+    assert!(host.links.failure_counts().refused >= 100, "{:?}", host.links.failure_counts());
     drop(crowd);
 }
 
@@ -245,7 +245,7 @@ fn observers_without_a_number_are_numbered() {
     host.turn();
     assert_eq!(read_vote(&mut streams[1]).election_epoch, 9);
     drop(streams);
-    run(&mut [&mut host], "their end", |hosts| hosts[0].links.metrics().peers.is_empty());
+    run(&mut [&mut host], "their end", |hosts| hosts[0].links.peer_metrics().is_empty());
 }
 
 /// Danger: a server keeps a connection that is dead at the other end, and never hears of its peer again (Q13).
@@ -380,7 +380,7 @@ fn callers_are_refused_while_the_quorum_port_is_taken() {
         host.mean(ServerId(to), vote(1, 1));
     }
     run(&mut [&mut host, &mut larger], "a call in vain", |hosts| {
-        hosts[1].links.metrics().peers[0].error.as_ref().is_some_and(|words| words.contains("refused"))
+        hosts[1].links.peer_metrics()[0].error.as_ref().is_some_and(|words| words.contains("refused"))
     });
     assert_eq!((host.votes().count(), larger.votes().count()), (0, 0));
     // Nobody listens there, so somebody else may; then the port is taken, as any.

@@ -521,7 +521,6 @@ impl PeerLinks for SimulatedLinks {
     // The simulated network has no buffers, ports or limits, and forms batches by itself.
     fn set_budget(&mut self, _: zkfast_config::MemoryBudget, _: u32) {}
     fn set_spare_bytes(&mut self, _: usize) {}
-    fn enable_batches(&mut self) {}
     fn set_leading(&mut self, _: bool) {}
 
     fn set_members(&mut self, _: &[zkfast_wire::ensemble::Member]) -> Result<(), LinkError> {
@@ -532,7 +531,7 @@ impl PeerLinks for SimulatedLinks {
         None
     }
 
-    fn queues_above(&self, _: usize) -> Vec<(LinkId, usize)> {
+    fn queues_above(&self, _: usize) -> Vec<zkfast::internals::LinkQueue> {
         Vec::new()
     }
 
@@ -599,22 +598,14 @@ impl PeerLinks for SimulatedLinks {
         self.send_all(link, [packet.clone()]);
     }
 
-    fn send_proposal(&mut self, link: LinkId, zxid: Zxid, record: &Bytes) {
-        self.send_all(link, [Packet::Proposal { zxid, record: record.clone() }]);
-    }
-
     fn send_proposals(&mut self, link: LinkId, batch: &zkfast_wire::quorum::Proposals) {
         for (zxid, record) in batch.records() {
-            self.send_proposal(link, zxid, &batch.buffer().slice_ref(record));
+            self.send_all(link, [Packet::Proposal { zxid, record: batch.buffer().slice_ref(record) }]);
         }
     }
 
     fn send_request(&mut self, link: LinkId, request: zkfast_wire::quorum::BorrowedRequest<'_>) {
         self.send_all(link, [Packet::Request(Box::new(request.into_owned()))]);
-    }
-
-    fn send_inform(&mut self, link: LinkId, zxid: Zxid, record: &Bytes) {
-        self.send_all(link, [Packet::Inform { zxid, record: record.clone() }]);
     }
 
     fn send_acks(&mut self, link: LinkId, first: Zxid, last: Zxid) {

@@ -7,7 +7,7 @@ use zkfast_wire::ServerId;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Traffic {
     pub packets_received: u64,
-    /// Packets, or election messages, added to the send queue.
+    /// Packets added to the send queue.
     pub packets_sent: u64,
     /// Without the bytes of snapshots.
     pub bytes_received: u64,
@@ -40,14 +40,11 @@ pub struct LinkMetrics {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PeerMetrics {
     pub server: ServerId,
-    /// The peer's address, while it is connected.
-    pub address: Option<SocketAddr>,
-    /// Milliseconds since the connection was established; `None` if it is down.
-    pub up_ms: Option<u64>,
+    pub is_up: bool,
     /// How often a connection was established.
     pub connects: u64,
     /// The sum over all its connections.
-    pub traffic: Traffic,
+    pub votes_sent: u64,
     /// Why the server is unreachable, if a connection attempt failed.
     pub error: Option<String>,
 }
@@ -65,14 +62,4 @@ pub struct LinkFailureCounts {
     pub silent: u64,
     /// Transfers of history or snapshots that the sender or the receiver could not read.
     pub failed_transfers: u64,
-}
-
-/// All connections between this server and others.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct LinksMetrics {
-    /// Learner connections, oldest first.
-    pub links: Vec<LinkMetrics>,
-    /// Election connections, by server.
-    pub peers: Vec<PeerMetrics>,
-    pub failure_counts: LinkFailureCounts,
 }

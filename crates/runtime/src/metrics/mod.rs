@@ -28,7 +28,7 @@ pub mod watch_list;
 pub use activity::Doing;
 pub use counters::{CoreCounters, PipelineCounters};
 pub use histogram::{Histogram, Reading};
-pub use links::{LinkMetrics, LinksMetrics};
+pub use links::LinkMetrics;
 pub use memory::MemoryStatus;
 pub use obstacles::{DiskFault, MemoryShortage};
 pub use registry::MetricsRegistry;

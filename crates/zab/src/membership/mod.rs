@@ -239,7 +239,7 @@ impl Membership {
     }
 
     /// Whether a server counts in the committed or the pending configuration.
-    pub(crate) fn votes(&self, server: ServerId) -> bool {
+    pub fn votes(&self, server: ServerId) -> bool {
         self.quorums().any(|quorum| quorum.has(server))
     }
 

@@ -53,11 +53,6 @@ impl LogDepth {
         self.bytes = self.marks.back().map_or(0, |(_, bytes)| *bytes);
     }
 
-    /// Records that a snapshot of `zxid` has replaced the log.
-    pub(super) fn replace(&mut self, zxid: Zxid) {
-        *self = Self { marks: VecDeque::from([(zxid, 0)]), bytes: 0 };
-    }
-
     /// The zxid after which a DIFF is cheaper than a snapshot of `snapshot_bytes`. That size is 0 if there is
     /// no snapshot yet. With a negative `factor`, no DIFF is read from the files.
     pub(super) fn cheap_from(&self, snapshot_bytes: u64, factor: f64) -> Zxid {
@@ -110,7 +105,7 @@ mod tests {
         }
         depth.truncate(Zxid(20));
         assert!((1 << 20..2 << 20).contains(&depth.bytes), "{}", depth.bytes);
-        depth.replace(Zxid(500));
+        depth = LogDepth::of_files(&[], Zxid(500));
         depth.append(Zxid(501), 10);
         assert_eq!(depth.cheap_from(10, 0.0), Zxid(500));
     }

@@ -166,7 +166,7 @@ impl History {
     fn replace(&mut self, zxid: Zxid) {
         self.recovered = None;
         self.window.replace(zxid);
-        self.depth.replace(zxid);
+        self.depth = LogDepth::of_files(&[], zxid);
     }
 
     /// Trims the cache to `bytes_max`. Only records up to `safe`, which are durable and applied, are dropped.
@@ -203,7 +203,7 @@ impl History {
 
     pub(super) fn send_informs(&self, links: &mut impl PeerLinks, link: LinkId, first: Zxid, last: Zxid) {
         for (zxid, record) in self.window.range(Zxid(first.0 - 1), last) {
-            links.send_inform(link, zxid, &record);
+            links.send(link, &Packet::Inform { zxid, record });
         }
     }
 
@@ -235,7 +235,7 @@ impl History {
         };
         if fits_one_piece {
             for (zxid, record) in window.range(after, through) {
-                links.send_proposal(link, zxid, &record);
+                links.send(link, &Packet::Proposal { zxid, record });
                 if zxid <= committed {
                     links.send_commits(link, zxid, zxid);
                 }
