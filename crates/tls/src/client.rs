@@ -6,7 +6,7 @@ use crate::{
     suites,
     verifier::{ExpectedServer, Verifier},
 };
-use rustls::ClientConfig;
+use rustls::{ClientConfig, ConfigBuilder, client::WantsClientCert};
 use std::sync::Arc;
 use zkfast_config::{ConfigError, tls::TlsKeys};
 
@@ -42,13 +42,24 @@ pub fn client_config(keys: &TlsKeys, verifies_host: bool) -> Result<Arc<ClientCo
 /// A client that accepts any certificate. Only for a server on this host that the caller identifies in
 /// another way before it sends a secret or trusts a reply.
 pub fn unverified_client_config() -> Arc<ClientConfig> {
-    let builder =
-        ClientConfig::builder_with_provider(provider().into()).with_safe_default_protocol_versions();
-    let builder = builder.expect("the provider has suites for the default versions");
-    Arc::new(
-        builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(ExpectedServer::Any))
-            .with_no_client_auth(),
-    )
+    Arc::new(expecting(ExpectedServer::Any).with_no_client_auth())
+}
+
+/// A client for the server that has these `keys`. It presents that server's certificate, and accepts no
+/// other in return.
+///
+/// # Panics
+/// If `keys` have no key store: a configuration with TLS has one.
+pub fn own_server_config(keys: &TlsKeys) -> Result<Arc<ClientConfig>, ConfigError> {
+    let store = keys.key_store.as_ref().expect("the configuration is checked: TLS has a key store");
+    let own = Arc::new(own_keys(store)?);
+    Ok(Arc::new(expecting(ExpectedServer::WithKeys(Arc::clone(&own))).with_client_cert_resolver(own)))
+}
+
+fn expecting(server: ExpectedServer) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    ClientConfig::builder_with_provider(provider().into())
+        .with_safe_default_protocol_versions()
+        .expect("the provider has suites for the default versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(server))
 }

@@ -11,7 +11,6 @@ mod channel;
 mod client;
 mod credentials;
 mod either;
-mod four_letter;
 pub mod fuzzing;
 mod handshakes;
 mod hello;
@@ -31,9 +30,8 @@ mod suites;
 mod trust;
 mod verifier;
 
-pub use client::{client_config, unverified_client_config};
+pub use client::{client_config, own_server_config, unverified_client_config};
 pub use credentials::Credentials;
-pub use four_letter::four_letter_command;
 pub use handshakes::{Greeted, HandshakeError, Handshakes, OnFinished, Opening};
 pub use provider::allow_groups;
 pub use reasons::io_reason;

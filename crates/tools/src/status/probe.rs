@@ -23,8 +23,8 @@ use zkfast_host::{
 /// How long the server may take to accept, and to answer (`FourLetterWordMain`: 5 s each).
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Bytes of an answer that are read at most: `srvr` has some 300.
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+/// The longest reply that is read. One to `srvr` has about 300 bytes.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// The client address in the configuration files.
 #[derive(Debug, PartialEq, Eq)]
@@ -69,16 +69,20 @@ impl Identity {
         zkfast_tls::client_config(&TlsKeys { speaks_1_2: true, ..keys }, false).map(Self::AsClient)
     }
 
-    fn send_srvr(&self, mut socket: TcpStream) -> io::Result<String> {
+    fn send_srvr(&self, socket: TcpStream) -> io::Result<String> {
         let config = match self {
-            Self::AsServer(keys) => {
-                return zkfast_tls::four_letter_command(&mut socket, keys, "srvr", ANSWER_BYTES_MAX);
-            }
+            Self::AsServer(keys) => zkfast_tls::own_server_config(keys).map_err(io::Error::other)?,
             Self::AsClient(config) => Arc::clone(config),
         };
         let tls = ClientConnection::new(config, ServerName::from(socket.peer_addr()?.ip()))
             .map_err(io::Error::other)?;
-        srvr(socket, Some(tls)).map_err(|error| io::Error::new(error.kind(), zkfast_tls::io_reason(&error)))
+        let reply =
+            srvr(socket, Some(tls)).map_err(|error| io::Error::other(zkfast_tls::io_reason(&error)))?;
+        // A server that refuses its own certificate may close the connection without an alert.
+        if reply.is_empty() && matches!(self, Self::AsServer(_)) {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(reply)
     }
 
     fn advice(&self) -> &'static str {
@@ -216,8 +220,6 @@ fn contact(found: &ClientPort, server: &LocalServer) -> Result<Option<String>, S
     // A name may stand for several addresses, of which the server listens on one.
     let answer = (found.host.as_str(), port).to_socket_addrs().into_iter().flatten().find_map(|address| {
         let stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
-        stream.set_read_timeout(Some(TIMEOUT)).ok()?;
-        stream.set_write_timeout(Some(TIMEOUT)).ok()?;
         let Some(identity) = &identity else { return srvr(stream, None).ok() };
         let advice = identity.advice();
         let explain =
@@ -228,7 +230,7 @@ fn contact(found: &ClientPort, server: &LocalServer) -> Result<Option<String>, S
 }
 
 fn srvr(socket: TcpStream, tls: Option<ClientConnection>) -> io::Result<String> {
-    four_letter_command_over(socket, tls, "srvr", TIMEOUT, ANSWER_BYTES_MAX as usize)
+    four_letter_command_over(socket, tls, "srvr", TIMEOUT, ANSWER_BYTES_MAX)
 }
 
 #[cfg(test)]
