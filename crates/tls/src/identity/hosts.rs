@@ -1,7 +1,7 @@
 //! Which hosts a certificate names, as Apache's `ZKHostnameVerifier` decides (A28).
 
 use super::{
-    der::Elements,
+    der::{Element, Elements},
     names::{self, COMMON_NAME},
     x509::Certificate,
 };
@@ -18,6 +18,17 @@ pub fn is_named(certificate: &Certificate<'_>, host: &str) -> bool {
     certificate
         .alternative_names()
         .is_some_and(|entries| is_among(entries, common_name.as_deref().map(str::as_bytes), host))
+}
+
+/// The host names and addresses in the subjectAltName of a certificate in DER; `None` if it is malformed.
+pub fn alternative_hosts(der: &[u8]) -> Option<Vec<String>> {
+    let text = |entry: Element<'_>| match entry.tag {
+        NAME => String::from_utf8(entry.content.to_vec()).ok(),
+        ADDRESS if let Some(bytes) = entry.content.as_array::<4>() => Some(IpAddr::from(*bytes).to_string()),
+        ADDRESS => Some(IpAddr::from(*entry.content.as_array::<16>()?).to_string()),
+        _ => None,
+    };
+    Some(Certificate::parse(der)?.alternative_names()?.filter_map(text).collect())
 }
 
 fn is_among(entries: Elements<'_>, common_name: Option<&[u8]>, host: &str) -> bool {

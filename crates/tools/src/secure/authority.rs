@@ -10,14 +10,13 @@ use sha2::{Digest, Sha256};
 use std::{
     fs::{self, OpenOptions},
     io::{self, Write},
-    net::IpAddr,
     os::unix::fs::{MetadataExt, OpenOptionsExt, chown},
     path::{Path, PathBuf},
     time::SystemTime,
 };
 use time::{Duration, OffsetDateTime};
-use yasna::models::TaggedDerValue;
 use zkfast_config::StartError;
+use zkfast_tls::identity::hosts::alternative_hosts;
 
 /// 20 years, because a new CA must be distributed to every client, while a new certificate affects only one host.
 const AUTHORITY_DAYS: u16 = 7305;
@@ -161,7 +160,7 @@ impl Authority {
         let file = format!("{name}.pem");
         let old =
             fs::read(folder.0.join(&file)).ok().and_then(|text| CertificateDer::from_pem_slice(&text).ok());
-        let named = old.as_deref().and_then(alternative_names).unwrap_or_default();
+        let named = old.as_deref().and_then(alternative_hosts).unwrap_or_default();
         let added: Vec<String> = hosts.iter().filter(|host| !named.contains(host)).cloned().collect();
         let Some(old) = old.filter(|_| !added.is_empty()) else {
             return folder.read_or_create(&file, true, || self.issue(name, hosts, days)).map(drop);
@@ -190,35 +189,6 @@ impl Authority {
         let key = new_key()?;
         Ok(key.serialize_pem() + &params.signed_by(&key, &self.issuer).map_err(certificate_error)?.pem())
     }
-}
-
-/// The host names and addresses of a certificate (RFC 5280, 4.2.1.6).
-fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
-    const SUBJECT_ALT_NAME_OID: &[u8] = &[0x55, 0x1d, 0x11];
-    const DNS_NAME_TAG: u64 = 2;
-    const IP_ADDRESS_TAG: u64 = 7;
-    let elements =
-        |der: &[u8]| yasna::parse_der(der, |reader| reader.collect_sequence_of(|part| part.read_der())).ok();
-    let tagged_elements = |der: &[u8]| {
-        yasna::parse_der(der, |reader| reader.collect_sequence_of(|part| part.read_tagged_der())).ok()
-    };
-    // The first element is the signed part, and its last field holds the extensions.
-    let fields = tagged_elements(elements(certificate)?.first()?)?;
-    let extensions = elements(fields.last()?.value())?;
-    let mut extensions = extensions.iter().filter_map(|extension| tagged_elements(extension));
-    let names = extensions
-        .find(|extension| extension.first().is_some_and(|name| name.value() == SUBJECT_ALT_NAME_OID))?;
-    let text = |name: &TaggedDerValue| match (name.tag().tag_number, name.value()) {
-        (DNS_NAME_TAG, host) => String::from_utf8(host.to_vec()).ok(),
-        (IP_ADDRESS_TAG, bytes) => {
-            let address = <[u8; 4]>::try_from(bytes)
-                .map(IpAddr::from)
-                .or(<[u8; 16]>::try_from(bytes).map(IpAddr::from));
-            address.ok().map(|address| address.to_string())
-        }
-        _ => None,
-    };
-    Some(tagged_elements(names.last()?.value())?.iter().filter_map(text).collect())
 }
 
 fn certificate_params(name: &str, hosts: &[String], days: u16) -> Result<CertificateParams, StartError> {
