@@ -64,7 +64,7 @@ impl MemberFiles {
         let key = format!("server.{}", self.me);
         files.chain([sibling("dynamic"), sibling("bak")]).find_map(|path| {
             let lines = properties::parse(&fs::read(path).ok()?).ok()?;
-            Member::parse(self.me, &lines.iter().rfind(|line| line.key == key)?.value).ok()
+            Member::parse(self.me, properties::value_of(&lines, &key)?).ok()
         })
     }
 

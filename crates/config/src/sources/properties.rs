@@ -88,6 +88,11 @@ pub(crate) fn without(bytes: &[u8], mut is_unwanted: impl FnMut(&str) -> bool) -
     kept
 }
 
+/// The value of `key`. If the key is repeated, its last line counts.
+pub fn value_of<'a>(lines: &'a [Property], key: &str) -> Option<&'a str> {
+    lines.iter().rfind(|line| line.key == key).map(|line| line.value.as_str())
+}
+
 /// Escapes a value for a properties file.
 pub fn escaped(value: &str) -> String {
     let unit = |unit: u16| match u8::try_from(unit) {

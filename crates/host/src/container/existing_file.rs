@@ -22,7 +22,7 @@ impl ExistingFile {
     }
 
     pub(super) fn get(&self, key: &str) -> Option<&str> {
-        self.lines.iter().rfind(|line| line.key == key).map(|line| line.value.as_str())
+        properties::value_of(&self.lines, key)
     }
 
     /// The number of server lines. A dynamic file counts as two, because callers only distinguish one server

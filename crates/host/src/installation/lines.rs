@@ -26,9 +26,8 @@ impl Lines {
 
     /// The value of `key`, `None` if it is missing or empty.
     pub fn get(&self, key: &str) -> Option<&str> {
-        let found = self.0.iter().rfind(|property| property.key == key)?;
-        let value =
-            if spaced_path::KEYS.contains(&key) { spaced_path::resolve(&found.value) } else { &found.value };
+        let value = properties::value_of(&self.0, key)?;
+        let value = if spaced_path::KEYS.contains(&key) { spaced_path::resolve(value) } else { value };
         Some(value).filter(|value| !value.is_empty())
     }
 }

@@ -17,11 +17,7 @@ impl ConfigText {
 
     /// The value of `key`, unless it is missing or empty.
     pub(crate) fn get(&self, key: &str) -> Option<String> {
-        self.lines()
-            .into_iter()
-            .rfind(|line| line.key == key)
-            .map(|line| line.value)
-            .filter(|value| !value.is_empty())
+        properties::value_of(&self.lines(), key).filter(|value| !value.is_empty()).map(str::to_owned)
     }
 
     /// Parses the `server`, `group` and `weight` lines. It skips invalid ones, which `zkfast check` reports.

@@ -105,8 +105,8 @@ fn directories_of(pid: i32) -> Option<Vec<PathBuf>> {
         [] => return None,
         [config] => {
             let lines = properties::parse(&fs::read(jvm.locate(config)).ok()?).ok()?;
-            let value = |key| lines.iter().rfind(|line| line.key == key).map(|line| line.value.as_str());
-            let values = ["dataDir", "dataLogDir"].into_iter().filter_map(value);
+            let values =
+                ["dataDir", "dataLogDir"].into_iter().filter_map(|key| properties::value_of(&lines, key));
             // Apache's versions disagree on spaces at the end of a line.
             values.flat_map(|value| [value.to_owned(), value.trim().to_owned()]).collect()
         }
