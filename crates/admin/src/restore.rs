@@ -119,7 +119,8 @@ mod tests {
         let mut export = snapshot::Export::open(&written).expect("a file");
         let mut sent = Vec::new();
         loop {
-            let chunk = export.next_chunk().expect("bytes");
+            let mut chunk = Vec::new();
+            export.fill(&mut chunk).expect("bytes");
             if chunk.is_empty() {
                 break;
             }

@@ -157,6 +157,11 @@ impl DataDirs {
     pub fn snapshots(&self) -> io::Result<Vec<NamedFile>> {
         list(&self.snapshots, snapshot_zxid)
     }
+
+    /// The snapshots, and then the logs. A directory that cannot be read has none.
+    pub fn files(&self) -> impl Iterator<Item = NamedFile> + use<> {
+        self.snapshots().into_iter().chain(self.logs()).flatten()
+    }
 }
 
 /// All logs in a directory, oldest first.

@@ -86,7 +86,7 @@ pub(super) fn read_only_files(cfg: &Config) -> Option<Diagnosis> {
 /// read.
 pub(super) fn forecast_start(cfg: &Config, inspect: &mut dyn FnMut(&Tree)) -> StartForecast {
     let dirs = dirs(cfg);
-    forecast::read_steadily(&dirs, || StartForecast::with_tree(cfg, &dirs, inspect), StartForecast::has_fault)
+    forecast::read_steadily(&dirs, || StartForecast::of_server(cfg, &dirs, inspect), StartForecast::has_fault)
 }
 
 /// The findings for a forecast. They include an error exactly if the start would refuse the data.

@@ -105,8 +105,7 @@ pub(super) fn daemon_files(daemon: &super::DaemonFacts) -> Option<Diagnosis> {
 /// The size of the newest snapshot; 0 without one.
 pub(super) fn snapshot_bytes(cfg: &Config) -> u64 {
     let snapshots = DataDirs::new(&cfg.data_dir, None).snapshots().unwrap_or_default();
-    let newest = snapshots.iter().max_by_key(|file| file.zxid);
-    newest.and_then(|file| fs::metadata(&file.path).ok()).map_or(0, |file| file.len())
+    snapshots.last().and_then(|file| fs::metadata(&file.path).ok()).map_or(0, |file| file.len())
 }
 
 /// Free space and durability, and the latency of fsync if `measures`.

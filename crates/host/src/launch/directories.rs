@@ -79,14 +79,13 @@ pub fn has_other_voters(cfg: &Config) -> bool {
 /// Warns if `key` names a `version-2` that has data. `used` is the directory that the server reads.
 fn warn_if_version_2(key: &str, named: &Path, used: &Path) {
     let there = DataDirs { snapshots: named.to_owned(), logs: named.to_owned() };
-    let has_data = || there.snapshots().into_iter().chain(there.logs()).flatten().next().is_some();
     let shown = named.display();
     if used == named {
         log::warn!(
             "{key}={shown} names version-2 itself. This server uses the data there, but Apache would start empty. Remove \
              /version-2 from {key}"
         );
-    } else if named.ends_with("version-2") && has_data() {
+    } else if named.ends_with("version-2") && there.files().next().is_some() {
         log::warn!(
             "{key}={shown} has snapshots or logs that this server does not read: as Apache does, it uses those in {}. If the \
              former are its data, remove /version-2 from {key} and restart",

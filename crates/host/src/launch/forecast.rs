@@ -61,12 +61,8 @@ pub struct RecoveredState {
 
 impl StartForecast {
     /// For the server of `cfg`, on `dirs`. A member without a valid `myid` is judged as a standalone server.
-    pub fn of_server(cfg: &Config, dirs: &DataDirs) -> Self {
-        Self::with_tree(cfg, dirs, &mut |_| {})
-    }
-
-    /// Like [`Self::of_server`], and calls `inspect` with the recovered tree, if it was built.
-    pub(crate) fn with_tree(cfg: &Config, dirs: &DataDirs, inspect: &mut dyn FnMut(&Tree)) -> Self {
+    /// Calls `inspect` with the recovered tree, if it was built.
+    pub fn of_server(cfg: &Config, dirs: &DataDirs, inspect: &mut dyn FnMut(&Tree)) -> Self {
         let mut forecast = Self::default();
         forecast.refusal = forecast.decide(cfg, dirs, inspect).err().map(|refusal| {
             let (what, fix) = refusal.into_parts();
@@ -208,8 +204,7 @@ fn is_log_open(dirs: &DataDirs) -> bool {
 /// Calls `read`. Repeats it if its result `has_fault` and a server may have changed `dirs` meanwhile.
 pub fn read_steadily<T>(dirs: &DataDirs, mut read: impl FnMut() -> T, has_fault: impl Fn(&T) -> bool) -> T {
     let listing = || {
-        let files = dirs.snapshots().into_iter().chain(dirs.logs()).flatten();
-        Vec::from_iter(files.map(|file| {
+        Vec::from_iter(dirs.files().map(|file| {
             let metadata = file.path.metadata().ok().map(|stat| (stat.len(), stat.modified().ok()));
             (file.path, metadata)
         }))

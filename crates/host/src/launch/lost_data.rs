@@ -51,7 +51,7 @@ impl LogFault {
         let log = needed_log::find_lost(dirs).filter(|_| !has_other_voters(cfg))?;
         Some(match needed_log::find_own_directory(dirs) {
             Some(directory) => Self::Elsewhere { log, directory },
-            None if !has_files(dirs) => {
+            None if dirs.files().next().is_none() => {
                 Self::Incomplete(LossTrace::Deleted { marker: dirs.snapshots.join(needed_log::NAME) })
             }
             // A loss can be accepted only after the remaining logs are repaired.
@@ -184,10 +184,6 @@ fn read_error(cfg: &Config, dirs: &DataDirs, options: &RecoveryOptions) -> Optio
     RecoveryPlan::read(dirs, &tree_config(cfg, cfg.is_distributed()), options, rules).err()
 }
 
-fn has_files(dirs: &DataDirs) -> bool {
-    dirs.snapshots().into_iter().chain(dirs.logs()).any(|files| !files.is_empty())
-}
-
 /// Refuses a relative `dataDir` or `dataLogDir` that has no data, if the same path has data relative to
 /// `zoo.cfg`. The server was then probably started in the wrong directory. As in Apache, a relative path is
 /// always relative to the working directory.
@@ -197,11 +193,9 @@ pub fn check_working_directory(cfg: &Config) -> Result<(), StartError> {
     };
     // In an installation, the file is conf/zoo.cfg.
     let levels = if file.with_file_name("").ends_with("conf") { 2 } else { 1 };
-    let has_data = |directory: &Path| {
-        let dirs = DataDirs::new(directory, None);
-        // A start in the wrong directory may have left the snapshot of the empty tree.
-        dirs.snapshots().into_iter().chain(dirs.logs()).flatten().any(|file| file.zxid > Zxid::ZERO)
-    };
+    // A start in the wrong directory may have left the snapshot of the empty tree.
+    let has_data =
+        |directory: &Path| DataDirs::new(directory, None).files().any(|file| file.zxid > Zxid::ZERO);
     for (key, named) in [("dataDir", &cfg.data_dir), ("dataLogDir", &cfg.data_log_dir)] {
         if named.is_absolute() || has_data(named) {
             continue;

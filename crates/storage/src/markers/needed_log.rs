@@ -8,7 +8,7 @@
 use super::{member_lines, small_file, zxid_file};
 use crate::{
     DataDirs,
-    data_dirs::{NamedFile, is_missing},
+    data_dirs::{NamedFile, empty_if_missing, is_missing},
     log::{
         log_cursor::are_unused,
         segment::{LOG_HEADER, log_name},
@@ -97,10 +97,7 @@ pub fn find_lost(dirs: &DataDirs) -> Option<PathBuf> {
     if needed == Zxid::ZERO {
         return None;
     }
-    let logs = match dirs.logs() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        listed => listed.ok()?,
-    };
+    let logs = empty_if_missing(dirs.logs()).ok()?;
     // With a later log, the replay finds any gap. Apache may have written that log, and purged this one.
     let is_present = logs.iter().any(|log| log.zxid >= needed && !is_empty(log));
     (!is_present && !is_cut_by_repair(dirs, needed)).then(|| dirs.logs.join(log_name(needed)))

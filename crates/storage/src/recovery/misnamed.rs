@@ -89,8 +89,8 @@ pub fn find(dirs: &DataDirs) -> io::Result<Vec<Finding>> {
             // The data may have been copied one level too high or too low.
             for wrong in [directory.with_file_name("."), directory.join("version-2")] {
                 let beside = DataDirs { snapshots: wrong.clone(), logs: wrong };
-                let files = beside.snapshots().into_iter().chain(beside.logs()).flatten();
-                let mut files = files
+                let mut files = beside
+                    .files()
                     .filter(|file| file.path.is_file() && matches!(FileKind::of(&file.path), Ok(Some(_))));
                 found.extend(files.next().map(|file| {
                     let fix = format!("servers read only {}, which has no data. Move the snapshots and logs there, or elsewhere", directory.display());

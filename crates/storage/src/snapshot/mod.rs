@@ -452,13 +452,7 @@ impl Export {
         Ok(Self { file, sum: Adler32::new(), zxid: Some(written.zxid), bytes })
     }
 
-    /// The next bytes; none at the end. Blocks.
-    pub fn next_chunk(&mut self) -> io::Result<Vec<u8>> {
-        let mut chunk = Vec::with_capacity(EXPORT_BYTES);
-        self.fill(&mut chunk).map(|()| chunk)
-    }
-
-    /// Like [`Self::next_chunk`], but into an empty buffer.
+    /// Puts the next bytes into an empty buffer; none at the end. Blocks.
     pub fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
         Read::by_ref(&mut self.file).take(EXPORT_BYTES as u64).read_to_end(chunk)?;
         if !chunk.is_empty() {

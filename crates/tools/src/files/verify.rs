@@ -325,7 +325,7 @@ impl Verifier {
 /// Predicts a start on `dirs`. If the server's settings recover no state, tries without them.
 fn forecast_of(dirs: &DataDirs, server: Option<&ServerSettings>) -> StartForecast {
     let Some(Ok((cfg, used))) = server else { return StartForecast::of_files(dirs, &tree_config(), None) };
-    let mut start = StartForecast::of_server(cfg, used);
+    let mut start = StartForecast::of_server(cfg, used, &mut |_| {});
     if start.state.is_none() {
         start.state = StartForecast::of_files(dirs, &tree_config(), cfg.memory_limit.bytes()).state;
     }

@@ -12,7 +12,7 @@ use crate::{
     connection::ConnectionOptions,
     text::{json, table},
 };
-use zkfast_config::{Config, JavaFlags, Member, PeerAddress, StartError, sasl::JAAS_KEY, tls::TlsKeys};
+use zkfast_config::{Config, JavaFlags, Member, PeerAddress, StartError, tls::TlsKeys};
 use zkfast_host::{
     installation::{known_members, scripts},
     launch::arguments::Arguments,
@@ -33,10 +33,7 @@ pub(crate) fn run(
     connection: &ConnectionOptions,
     json: bool,
 ) -> Result<ExitCode, StartError> {
-    let environment = scripts::environment(config);
-    // Assume a JAAS file, which the server's own environment may name. Without one, a zoo.cfg with SASL would
-    // be invalid.
-    let flags = JavaFlags::of(&environment).assuming(JAAS_KEY, "");
+    let flags = scripts::server_flags(config);
     let data_dir = arguments.data_dir.as_deref();
     let mut cfg =
         Config::load(config, &flags, data_dir).or_else(|_| Config::read(config, &flags, data_dir))?;
@@ -45,7 +42,7 @@ pub(crate) fn run(
     if cfg.ensemble.members.is_empty() {
         cfg.ensemble = standalone(*cfg.server_id.get_or_insert(ServerId(1)));
     }
-    let client = connection.added_to(JavaFlags::of_client_variable(&environment))?;
+    let client = connection.added_to(JavaFlags::of_client_variable(&scripts::environment(config)))?;
     let known = known_members::at_start(&cfg, None);
     let Probed { cluster: mut found, mut obstacles, tls } = probe(&cfg, &known, &client)?;
     // Look for a newer membership, unless two leaders were found: that membership could hide one of them.
