@@ -10,7 +10,6 @@
 //!
 //! A write passes through the modules `draft`, `prepare`, `overlay` (prepared changes), and `plan` or
 //! `apply`. Recovery uses `snapshot`, `load` and `replay`. The znodes are stored by `zkfast-mvcc`.
-//! `continuity` whether one tree can be a later state of another; `quota` subtree usage; `znodes` the version store (`zkfast-mvcc`).
 #![forbid(unsafe_code)]
 
 pub mod acl;
