@@ -110,8 +110,7 @@ fn conclude(arguments: &RunArgs, outcome: &Outcome, report: &Report) -> anyhow::
         written.push(write_file(path, page(report).as_bytes()));
     }
     if let Some(path) = &arguments.hlog {
-        written
-            .push(interval_log(&outcome.timeline, outcome.began).and_then(|bytes| write_file(path, &bytes)));
+        written.push(interval_log(&outcome.timeline).and_then(|bytes| write_file(path, &bytes)));
     }
     if let Some(path) = &arguments.json {
         written.push(write_json(path, report));
@@ -262,15 +261,10 @@ fn compare_runs(arguments: &CompareArgs) -> anyhow::Result<bool> {
     Ok(failed.is_empty())
 }
 
-/// Prints a line on standard output.
+/// Prints a line on standard output. A closed pipe, as with `| head`, does not fail the run. A full disk does.
 fn print(text: &str) -> anyhow::Result<()> {
     let mut stdout = std::io::stdout().lock();
-    ignore_broken_pipe(writeln!(stdout, "{text}").and_then(|()| stdout.flush()))
-}
-
-/// A closed pipe, as with `| head`, does not fail the run. A full disk does.
-fn ignore_broken_pipe(written: std::io::Result<()>) -> anyhow::Result<()> {
-    match written {
+    match writeln!(stdout, "{text}").and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(error).context("cannot write the results to standard output")
         }

@@ -196,8 +196,7 @@ impl Recording {
         let (clock, server_before) = (Clock::start(), ServerFacts::query(hosts));
         let ((cues, batches), (intervals, received)) =
             (sync_channel(BATCHES_LIMIT), sync_channel(run::INTERVALS_LIMIT));
-        let mut links: Vec<Link> =
-            (0..=connections).map(|index| Link::new(index, index as u64, index % hosts.list.len())).collect();
+        let mut links = Link::numbered(0..=connections);
         links[0].claim = Some(Claim::of(&settings.plan.root));
         let stall_timeout = Nanos::from(settings.timeout_ms.unsigned_abs()) * MILLISECOND;
         let (root, recorder) = (replay_root(settings), Recorder::new(0, speed.is_some(), intervals));
@@ -235,19 +234,16 @@ impl Recording {
             let written = script.join().map_err(|_| anyhow!("the reader of the source panicked")).flatten();
             if let (Ok((outline, _)), true) = (&written, is_complete && settings.plan.verify) {
                 progress.step("reading back the nodes");
-                match read_back(settings, outline) {
+                match settings.in_session(|client| read_back(client, &replay_root(settings), outline)) {
                     Ok(findings) => outcome.findings = Some(findings),
                     Err(error) => outcome.errors.push(format!("The nodes cannot be read back: {error:#}.")),
                 }
             }
             signals.may_leave.store(true, Ordering::Release);
             outcome.measured = sender.join().map_err(|_| anyhow!("the sender panicked"))??;
-            if let Some(why) = shared.failure.lock().expect("nobody panics with it").take() {
-                return Err(anyhow!(why));
-            }
+            shared.ensure_no_failure()?;
             // The sender's connections are closed now, so they do not count against maxClientCnxns.
-            outcome.server_gone =
-                !is_complete && run::connect_any(hosts, settings.timeout_ms).map(Client::close).is_err();
+            outcome.server_gone = !is_complete && settings.in_session(|_| Ok(())).is_err();
             (outcome.timeline, outcome.spent) = collected?;
             outcome.without_server = shared.presence.outage_time(outcome.measured.window);
             outcome.interrupted = !is_complete && stop.load(Ordering::Relaxed);
@@ -301,10 +297,8 @@ fn replay_root(settings: &Settings) -> String {
 
 /// Compares the server's znodes with the source's. Equal numbers of children show that the server has no
 /// others.
-fn read_back(settings: &Settings, outline: &Outline) -> anyhow::Result<Findings> {
-    let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
-    let replay_root = replay_root(settings);
-    client.call(OpCode::Sync, |out| zkfast_wire::jute::put_text(out, &replay_root)).context("cannot sync")?;
+fn read_back(client: &mut Client, replay_root: &str, outline: &Outline) -> anyhow::Result<Findings> {
+    client.call(OpCode::Sync, |out| zkfast_wire::jute::put_text(out, replay_root)).context("cannot sync")?;
     let mut findings = Findings::default();
     client.pipeline(
         &outline.nodes,
@@ -318,7 +312,7 @@ fn read_back(settings: &Settings, outline: &Outline) -> anyhow::Result<Findings>
             });
             findings.checks += 1;
             if found != Some(expected) {
-                let (count, examples) = findings.violations.entry("a znode differs from the source").or_default();
+                let (count, examples) = findings.violations.entry("a znode differs from the source".into()).or_default();
                 *count += 1;
                 if examples.len() < EXAMPLES_LIMIT {
                     let found = found.map_or("no znode".to_owned(), |found| format!("{found:?}"));
@@ -329,6 +323,5 @@ fn read_back(settings: &Settings, outline: &Outline) -> anyhow::Result<Findings>
             }
         },
     )?;
-    client.close();
     Ok(findings)
 }

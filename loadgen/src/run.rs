@@ -16,7 +16,7 @@ use crate::{
         mix::{Mix, Pace, Plan},
         operation::{Operation, literal, put_path},
         traffic::{Phases, Shared, Traffic},
-        verify::{Findings, Witness},
+        verify::Findings,
     },
 };
 use anyhow::{Context, anyhow};
@@ -28,7 +28,7 @@ use std::{
         mpsc::{Receiver, RecvTimeoutError, sync_channel},
     },
     thread,
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 use zkfast_wire::OpCode;
 
@@ -62,6 +62,15 @@ pub struct Settings {
     pub keep: bool,
 }
 
+impl Settings {
+    /// Runs `act` in a new session on the first server that gives one. The session is closed if `act`
+    /// succeeds.
+    pub fn in_session<T>(&self, act: impl FnOnce(&mut Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let mut client = connect_any(&self.hosts, self.timeout_ms)?;
+        act(&mut client).inspect(|_| client.close())
+    }
+}
+
 /// CPU time of server and generator over the measured part.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Spent {
@@ -76,7 +85,7 @@ pub struct Spent {
 }
 
 /// The raw results of a run.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Outcome {
     /// The measurements of all cores.
     pub measured: Measured,
@@ -90,8 +99,6 @@ pub struct Outcome {
     pub(crate) server_before: ServerFacts,
     /// `mntr` of the servers after it.
     pub server_after: ServerFacts,
-    /// When the load began.
-    pub began: SystemTime,
     /// The time within the measured part without a connection to any server.
     pub(crate) without_server: Nanos,
     /// No connection was left at the end, and no server could be reached.
@@ -100,24 +107,6 @@ pub struct Outcome {
     pub interrupted: bool,
     /// The steps after the load that failed, as whole sentences.
     pub errors: Vec<String>,
-}
-
-impl Default for Outcome {
-    fn default() -> Self {
-        Self {
-            measured: Measured::default(),
-            timeline: Timeline::default(),
-            spent: Spent::default(),
-            findings: None,
-            server_before: ServerFacts::default(),
-            server_after: ServerFacts::default(),
-            began: SystemTime::UNIX_EPOCH,
-            without_server: 0,
-            server_gone: false,
-            interrupted: false,
-            errors: Vec::new(),
-        }
-    }
 }
 
 /// Receives the progress of a run.
@@ -182,7 +171,6 @@ pub fn run_laid_out(
     let plan = &settings.plan;
     sync_servers(settings);
     let server_before = ServerFacts::query(&settings.hosts);
-    let began = SystemTime::now();
 
     let clock = Clock::start();
     let shared = Arc::new(Shared::new(settings.cores, stop.clone()));
@@ -206,9 +194,7 @@ pub fn run_laid_out(
     for thread in threads {
         results.push(thread.join().map_err(|_| anyhow!("a core of the generator panicked"))??);
     }
-    if let Some(why) = shared.failure.lock().expect("nobody panics with it").take() {
-        return Err(anyhow!(why));
-    }
+    shared.ensure_no_failure()?;
     let mut results = results.into_iter();
     let (mut measured, mut witness) = results.next().context("no core ran")?;
     for (other_measured, other_witness) in results {
@@ -217,40 +203,32 @@ pub fn run_laid_out(
             witness.add(*other);
         }
     }
-    let server_after = ServerFacts::query(&settings.hosts);
-    let without_server = shared.presence.outage_time(measured.window);
+    let mut outcome = Outcome { measured, timeline, spent, server_before, ..Outcome::default() };
+    outcome.server_after = ServerFacts::query(&settings.hosts);
+    outcome.without_server = shared.presence.outage_time(outcome.measured.window);
     // The links may still be reconnecting, so try one more connection.
-    let server_gone = shared.presence.is_none_up()
-        && connect_any(&settings.hosts, settings.timeout_ms).map(Client::close).is_err();
-    let mut errors = Vec::new();
-    let mut findings = None;
+    outcome.server_gone = shared.presence.is_none_up() && settings.in_session(|_| Ok(())).is_err();
     if let Some(witness) = witness {
         watcher.step("reading back what was acknowledged");
-        match read_back(settings, *witness) {
-            Ok(found) => findings = Some(found),
-            Err(error) => errors.push(format!("What was acknowledged cannot be read back: {error:#}.")),
+        let read_back = |client: &mut Client| {
+            let findings = witness.read_back(client, &plan.root, &plan.keys);
+            findings.context("the connection was lost while reading back")
+        };
+        match settings.in_session(read_back) {
+            Ok(findings) => outcome.findings = Some(findings),
+            Err(error) => {
+                outcome.errors.push(format!("What was acknowledged cannot be read back: {error:#}."))
+            }
         }
     }
     if !settings.keep {
         watcher.step("deleting the nodes");
         if let Err(error) = remove(settings) {
-            errors.push(format!("The nodes of the load are left on the server: {error:#}."));
+            outcome.errors.push(format!("The nodes of the load are left on the server: {error:#}."));
         }
     }
-    let interrupted = stop.load(Ordering::Relaxed);
-    Ok(Outcome {
-        measured,
-        timeline,
-        spent,
-        findings,
-        server_before,
-        server_after,
-        began,
-        without_server,
-        server_gone,
-        interrupted,
-        errors,
-    })
+    outcome.interrupted = stop.load(Ordering::Relaxed);
+    Ok(outcome)
 }
 
 /// Lets the timers of this thread fire within 1 us, instead of Linux's default of 50 us.
@@ -260,10 +238,7 @@ pub(crate) fn reduce_timer_slack() {
 
 /// Deletes the run's root with all its znodes.
 pub(crate) fn remove(settings: &Settings) -> anyhow::Result<()> {
-    let mut client = connect_any(&settings.hosts, settings.timeout_ms)?;
-    layout::remove(&mut client, &settings.plan.root)?;
-    client.close();
-    Ok(())
+    settings.in_session(|client| layout::remove(client, &settings.plan.root))
 }
 
 /// Syncs every server, so that no read of the load misses a znode that was created through another server.
@@ -304,11 +279,8 @@ fn engine(
     let regular = numbers.len();
     // A mix that opens and closes sessions gets a second link for each regular one.
     let churn = if plan.pace.has(Operation::Session) { regular } else { 0 };
-    let mut links: Vec<Link> = numbers
-        .chain((plan.connections + core..).step_by(settings.cores).take(churn))
-        .enumerate()
-        .map(|(index, number)| Link::new(index, number as u64, number % settings.hosts.list.len()))
-        .collect();
+    let churn_numbers = (plan.connections + core..).step_by(settings.cores).take(churn);
+    let mut links = Link::numbered(numbers.chain(churn_numbers));
     if core == 0
         && let Some(first) = links.first_mut()
     {
@@ -408,14 +380,4 @@ fn between(start: &Clocks, end: &Clocks) -> Spent {
         server_resident_bytes: end.server.map(|usage| usage.resident_bytes),
         elapsed: end.wall - start.wall,
     }
-}
-
-fn read_back(settings: &Settings, mut witness: Witness) -> anyhow::Result<Findings> {
-    let plan = &settings.plan;
-    let mut client = connect_any(&settings.hosts, settings.timeout_ms)?;
-    witness
-        .read_back(&mut client, &plan.root, &plan.keys)
-        .context("the connection was lost while reading back")?;
-    client.close();
-    Ok(witness.findings)
 }

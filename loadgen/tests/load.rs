@@ -506,10 +506,10 @@ fn load_claimed_elsewhere(line: &str, hosts: &str) -> anyhow::Result<()> {
     };
     let settings = Invocation::try_parse_from(["loadgen"].into_iter().chain(line.split(' '))).unwrap();
     let plan = settings.run.settings()?.plan;
-    let mut link = Link::new(0, 0, 0);
-    link.claim = Some(Claim::of(&plan.root));
+    let mut links = Link::numbered(0..1);
+    links[0].claim = Some(Claim::of(&plan.root));
     let load = Recipe::new(plan.root.clone(), 1, 1, 1_000_000_000, Arc::default());
-    Engine::new(Clock::start(), Arc::new(Hosts::parse(hosts)?), 10_000, vec![link], load)?.run()?;
+    Engine::new(Clock::start(), Arc::new(Hosts::parse(hosts)?), 10_000, links, load)?.run()?;
     Ok(())
 }
 

@@ -15,14 +15,15 @@ use crate::{
     measure::clock::{Clock, MILLISECOND, Nanos, SECOND},
     workload::operation::Operation,
 };
-use anyhow::{Context, bail};
+use anyhow::Context;
 use rustix::{
     event::{PollFd, PollFlags, Timespec, epoll, poll},
     io::Errno,
     net::{AddressFamily, SocketFlags, SocketType, ipproto, sockopt},
 };
 use std::{
-    borrow::Cow, collections::VecDeque, io, ops::RangeTo, os::fd::OwnedFd, sync::Arc, thread, time::Duration,
+    borrow::Cow, collections::VecDeque, io::ErrorKind, ops::RangeTo, os::fd::OwnedFd, sync::Arc, thread,
+    time::Duration,
 };
 use zkfast_wire::{
     SessionId, Xid, Zxid, frame, handshake::ConnectResponse, jute::Decoder, watch::WatcherEvent,
@@ -48,10 +49,8 @@ const SPIN_BELOW: Nanos = 3_000;
 /// Why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// The server closed it.
+    /// The server has closed it, or a socket call has failed.
     Closed,
-    /// A socket call has failed.
-    Io(io::ErrorKind),
     /// The server has violated the ZooKeeper protocol.
     Protocol(String),
     /// The session has expired.
@@ -64,7 +63,7 @@ impl Loss {
     /// The name under which the report counts this loss.
     pub const fn name(&self) -> &'static str {
         match self {
-            Self::Closed | Self::Io(_) => "connection lost",
+            Self::Closed => "connection lost",
             Self::Protocol(_) => "protocol error",
             Self::Expired => "session expired",
             Self::Silent => "connection silent",
@@ -262,10 +261,8 @@ impl<L: Load> Engine<L> {
                 }
             }
             self.flush_dirty();
-            if let Some(claim) = self.links.all.first().and_then(|link| link.claim.as_ref())
-                && claim.is_refused()
-            {
-                bail!("{}", claim.refusal());
+            if let Some(Link { claim: Some(claim), .. }) = self.links.all.first() {
+                claim.ensure_not_refused()?;
             }
         }
     }
@@ -280,14 +277,11 @@ impl<L: Load> Engine<L> {
             let socket = socket(&address).context(
                 "cannot open another socket; raise the limit of open files (ulimit -n) or use fewer --connections",
             )?;
-            let refused = match rustix::net::connect(&socket, &address) {
-                Ok(()) | Err(Errno::INPROGRESS) => None,
-                Err(error) => Some(io::Error::from(error)),
-            };
+            let connecting = rustix::net::connect(&socket, &address);
             link.open(host.access.transport(socket.into())?, self.timeout_ms, now);
             self.connecting += 1;
-            if let Some(error) = refused {
-                self.lose(index, &Loss::Io(error.kind()));
+            if connecting.is_err_and(|error| error != Errno::INPROGRESS) {
+                self.lose(index, &Loss::Closed);
                 continue;
             }
             let stream = link.stream.as_ref().expect("just opened");
@@ -320,7 +314,7 @@ impl<L: Load> Engine<L> {
                 }
             }
             Ok(_) => {}
-            Err(error) => self.lose(index, &Loss::Io(error.kind())),
+            Err(_) => self.lose(index, &Loss::Closed),
         }
     }
 
@@ -329,12 +323,10 @@ impl<L: Load> Engine<L> {
         let link = &mut self.links.all[index];
         if link.phase == Phase::Connecting {
             let Some(stream) = &link.stream else { return };
-            match sockopt::socket_error(stream.socket()) {
-                Ok(Ok(())) => link.phase = Phase::Handshaking,
-                Ok(Err(error)) | Err(error) => {
-                    return self.lose(index, &Loss::Io(io::Error::from(error).kind()));
-                }
+            if sockopt::socket_error(stream.socket()).flatten().is_err() {
+                return self.lose(index, &Loss::Closed);
             }
+            link.phase = Phase::Handshaking;
             self.flush(index);
         } else if flags.contains(epoll::EventFlags::OUT) {
             self.flush(index);
@@ -346,15 +338,10 @@ impl<L: Load> Engine<L> {
 
     fn receive(&mut self, index: usize) {
         let link = &mut self.links.all[index];
-        let filled = match link.read(&mut self.buffer) {
+        let filled = match link.read(&mut self.buffer).map_err(|error| error.kind()) {
             Ok(filled) => filled,
-            Err(error) => {
-                return match error.kind() {
-                    io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted | io::ErrorKind::NotConnected => {}
-                    io::ErrorKind::UnexpectedEof => self.lose(index, &Loss::Closed),
-                    kind => self.lose(index, &Loss::Io(kind)),
-                };
-            }
+            Err(ErrorKind::WouldBlock | ErrorKind::Interrupted | ErrorKind::NotConnected) => return,
+            Err(_) => return self.lose(index, &Loss::Closed),
         };
         let now = self.clock.now();
         link.last_heard = now;
@@ -515,7 +502,7 @@ fn protocol(error: impl std::fmt::Display) -> Loss {
     Loss::Protocol(error.to_string())
 }
 
-fn socket(address: &std::net::SocketAddr) -> io::Result<OwnedFd> {
+fn socket(address: &std::net::SocketAddr) -> std::io::Result<OwnedFd> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let socket = rustix::net::socket_with(family, SocketType::STREAM, flags, Some(ipproto::TCP))?;

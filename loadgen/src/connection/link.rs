@@ -54,9 +54,10 @@ impl RequestSpec {
 }
 
 /// The state of a link's connection.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Phase {
     /// Not connected, and no connection is requested.
+    #[default]
     Idle,
     /// TCP handshake under way.
     Connecting,
@@ -80,7 +81,7 @@ pub(crate) struct Session {
 }
 
 /// One connection, with its session and its requests in flight.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Link {
     /// The link's index among those of its sending thread.
     pub index: usize,
@@ -111,33 +112,14 @@ pub struct Link {
     pub(crate) wants_writable: bool,
     out: Vec<u8>,
     out_sent: usize,
-    next_xid: i32,
+    last_xid: i32,
 }
 
 impl Link {
-    /// An idle link.
-    pub fn new(index: usize, number: u64, host: usize) -> Self {
-        Self {
-            index,
-            number,
-            phase: Phase::Idle,
-            session: Session::default(),
-            in_flight: VecDeque::new(),
-            host,
-            tries: 0,
-            generation: 0,
-            last_sent: 0,
-            last_heard: 0,
-            claim: None,
-            stream: None,
-            login: None,
-            partial: Vec::new(),
-            dirty: false,
-            wants_writable: false,
-            out: Vec::new(),
-            out_sent: 0,
-            next_xid: 1,
-        }
+    /// The idle links of one sending thread. Their `numbers` spread them over the servers.
+    pub fn numbered(numbers: impl Iterator<Item = usize>) -> Vec<Self> {
+        let link = |(index, number)| Self { index, number: number as u64, host: number, ..Self::default() };
+        numbers.enumerate().map(link).collect()
     }
 
     /// Whether requests may be sent.
@@ -153,9 +135,9 @@ impl Link {
     /// Appends one request to a link that is ready. `body` writes what follows the header.
     pub(crate) fn request(&mut self, now: Nanos, spec: RequestSpec, body: impl FnOnce(&mut Vec<u8>)) {
         assert!(self.is_ready(), "requests need a session");
+        self.last_xid = self.last_xid.checked_add(1).unwrap_or(1);
         // The reply to a ping has the xid -2, whatever xid the request had (C20).
-        let xid = if spec.op == OpCode::Ping { Xid::PING } else { Xid(self.next_xid) };
-        self.next_xid = if self.next_xid == i32::MAX { 1 } else { self.next_xid + 1 };
+        let xid = if spec.op == OpCode::Ping { Xid::PING } else { Xid(self.last_xid) };
         self.frame(xid, spec.op, body);
         let RequestSpec { operation, key, note, intended, .. } = spec;
         self.in_flight.push_back(InFlight { operation, key, note, intended, sent: now, xid });

@@ -28,16 +28,9 @@ impl<'a> RawReply<'a> {
         Ok(Self { xid, zxid, code: err, body: decoder.rest() })
     }
 
-    /// The contents of a getData reply; `None` if it does not decode.
-    pub(crate) fn data_and_stat(&self) -> Option<(&'a [u8], Stat)> {
-        let mut decoder = Decoder::new(self.body);
-        let data = decoder.buffer("GetDataResponse.data").ok()?.unwrap_or_default();
-        Some((data, Stat::decode(&mut decoder).ok()?))
-    }
-
-    /// The transaction that wrote the data of a getData reply.
+    /// The transaction that wrote the data of a successful getData reply.
     pub(crate) fn data_mzxid(&self) -> Option<Zxid> {
-        self.data_and_stat().map(|(_, stat)| stat.mzxid)
+        data_and_stat(self.code, self.body).map(|(_, stat)| stat.mzxid)
     }
 
     /// The code of the first part of a multi that failed: a failed multi has a successful header (T31).
@@ -61,6 +54,13 @@ impl<'a> RawReply<'a> {
         }
         Ok(code)
     }
+}
+
+/// The contents of a getData reply; `None` if the request has failed, or the body does not decode.
+pub(crate) fn data_and_stat(code: ErrorCode, body: &[u8]) -> Option<(&[u8], Stat)> {
+    let mut decoder = Decoder::new(code.is_ok().then_some(body)?);
+    let data = decoder.buffer("GetDataResponse.data").ok()?.unwrap_or_default();
+    Some((data, Stat::decode(&mut decoder).ok()?))
 }
 
 #[cfg(test)]

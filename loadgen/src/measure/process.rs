@@ -15,8 +15,6 @@ pub struct Usage {
     pub cpu: Nanos,
     /// Resident memory in bytes.
     pub resident_bytes: u64,
-    /// Threads.
-    pub threads: u64,
 }
 
 /// Reads `/proc/PID/stat` and `/proc/PID/status`.
@@ -29,11 +27,7 @@ pub fn usage(pid: u32) -> anyhow::Result<Usage> {
     };
     let stat = ProcessStat::read(format!("/proc/{pid}")).with_context(no_process)?;
     let status = Fields::read(format!("/proc/{pid}/status")).with_context(no_process)?;
-    Ok(Usage {
-        cpu: stat.cpu_time().as_nanos() as Nanos,
-        resident_bytes: status.bytes("VmRSS").unwrap_or(0),
-        threads: status.number("Threads").unwrap_or(0),
-    })
+    Ok(Usage { cpu: stat.cpu_time().as_nanos() as Nanos, resident_bytes: status.bytes("VmRSS").unwrap_or(0) })
 }
 
 /// The sum over several processes; `None` if `pids` is empty.
@@ -44,7 +38,6 @@ pub fn usage_of_all(pids: &[u32]) -> anyhow::Result<Option<Usage>> {
         let sum = all.get_or_insert_default();
         sum.cpu += own.cpu;
         sum.resident_bytes += own.resident_bytes;
-        sum.threads += own.threads;
     }
     Ok(all)
 }
@@ -76,7 +69,7 @@ mod tests {
     #[test]
     fn this_process_is_seen() {
         let own = usage(std::process::id()).unwrap();
-        assert!(own.resident_bytes > 0 && own.threads > 0);
+        assert!(own.resident_bytes > 0);
         assert!(usage(u32::MAX).is_err());
         assert!(own_cpu() > 0);
     }

@@ -40,12 +40,6 @@ impl Window {
         (self.from..self.until).contains(&at)
     }
 
-    /// Ends the window at `now`, for an interrupted run. If that is during the warm-up, the window is empty.
-    fn end_at(&mut self, now: Nanos) {
-        self.from = self.from.min(now);
-        self.until = self.until.min(now);
-    }
-
     /// Length in seconds.
     pub(crate) fn seconds(&self) -> f64 {
         (self.until - self.from) as f64 / SECOND as f64
@@ -137,9 +131,10 @@ impl Recorder {
         self.measured.window
     }
 
-    /// Ends the window at `now`, for an interrupted run.
+    /// Ends the window at `now`, for an interrupted run. If that is during the warm-up, the window is empty.
     pub(crate) fn end_now(&mut self, now: Nanos) {
-        self.measured.window.end_at(now);
+        let Window { from, until } = self.window();
+        self.measured.window = Window { from: from.min(now), until: until.min(now) };
     }
 
     /// Records how late a request was sent through the generator's own fault.

@@ -9,6 +9,8 @@ use hdrhistogram::{
     Histogram,
     serialization::{Deserializer, Serializer, V2DeflateSerializer},
 };
+use serde::{Deserialize, Serialize};
+use std::time::SystemTime;
 
 /// Entries of a timeline: two hours of seconds, some 20 MB.
 pub(crate) const ENTRIES_LIMIT: usize = 7_200;
@@ -28,12 +30,14 @@ pub struct Second {
     pub warmup: bool,
 }
 
-/// One second of the run, or several that were merged.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+/// One second of the run, or several that were merged. `Times` is the form of its response times. A timeline
+/// has them in HdrHistogram's format V2, deflated, and a report has their percentiles.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Entry<Times = Vec<u8>> {
     /// The number of its first second, from the start of the warm-up.
     pub second: u64,
     /// The number of seconds that it covers.
+    #[serde(default = "one")]
     pub width: u64,
     /// Whether it belongs to the warm-up.
     pub warmup: bool,
@@ -43,15 +47,19 @@ pub struct Entry {
     pub failed: u64,
     /// In flight at its end.
     pub in_flight: u64,
-    /// Response times in HdrHistogram's format V2, deflated.
-    encoded: Vec<u8>,
+    /// Response times.
+    pub response_ns: Times,
+}
+
+fn one() -> u64 {
+    1
 }
 
 impl Entry {
     /// Decodes the response times, which are in nanoseconds.
     pub fn response(&self) -> anyhow::Result<Histogram<u64>> {
         Deserializer::new()
-            .deserialize(&mut self.encoded.as_slice())
+            .deserialize(&mut self.response_ns.as_slice())
             .map_err(|error| anyhow!("a histogram does not decode: {error:?}"))
     }
 }
@@ -59,6 +67,8 @@ impl Entry {
 /// The entries of a run, oldest first.
 #[derive(Clone, Debug)]
 pub struct Timeline {
+    /// When the load began.
+    pub(crate) began: SystemTime,
     entries: Vec<Entry>,
     limit: usize,
     width: u64,
@@ -74,9 +84,9 @@ impl Default for Timeline {
 }
 
 impl Timeline {
-    /// An empty timeline. `first_counted` is the first second after the warm-up.
+    /// An empty timeline that begins now. `first_counted` is the first second after the warm-up.
     pub fn new(first_counted: u64) -> Self {
-        Self { entries: Vec::new(), limit: ENTRIES_LIMIT, width: 1, first_counted }
+        Self { began: SystemTime::now(), entries: Vec::new(), limit: ENTRIES_LIMIT, width: 1, first_counted }
     }
 
     /// The entries so far.
@@ -93,7 +103,7 @@ impl Timeline {
             succeeded: second.response.len(),
             failed: second.failed,
             in_flight: second.in_flight,
-            encoded: encode(&second.response)?,
+            response_ns: encode(&second.response)?,
         };
         self.append(entry)?;
         while self.entries.len() > self.limit {
@@ -116,7 +126,7 @@ impl Timeline {
             Some(last) if interval_of(last) == interval_of(&entry) => {
                 let mut response = last.response()?;
                 response.add(&entry.response()?).map_err(|error| anyhow!("{error:?}"))?;
-                last.encoded = encode(&response)?;
+                last.response_ns = encode(&response)?;
                 last.width = entry.second + entry.width - last.second;
                 last.succeeded += entry.succeeded;
                 last.failed += entry.failed;
@@ -196,7 +206,7 @@ mod tests {
             .push(&Second { index: 0, response: response.clone(), failed: 0, in_flight: 0, warmup: false })
             .unwrap();
         let entry = &timeline.entries()[0];
-        assert!(entry.encoded.len() < 6_000, "{} bytes", entry.encoded.len());
+        assert!(entry.response_ns.len() < 6_000, "{} bytes", entry.response_ns.len());
         assert_eq!(entry.response().unwrap(), response);
     }
 }

@@ -667,7 +667,7 @@ mod tests {
             |run| run.seconds = 99.0,
             |run| {
                 run.verification =
-                    Some(crate::output::report::Verification { checks: 1, violations: Default::default() })
+                    Some(crate::workload::verify::Findings { checks: 1, violations: Default::default() })
             },
             |run| run.interrupted = true,
         ];

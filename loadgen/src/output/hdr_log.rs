@@ -2,15 +2,15 @@
 
 use crate::measure::timeline::Timeline;
 use hdrhistogram::serialization::{V2DeflateSerializer, interval_log::IntervalLogWriterBuilder};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// The log: one histogram of response times in nanoseconds per counted entry of the timeline.
-pub(crate) fn interval_log(timeline: &Timeline, begin: SystemTime) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn interval_log(timeline: &Timeline) -> anyhow::Result<Vec<u8>> {
     let mut out = Vec::new();
     let mut serializer = V2DeflateSerializer::new();
     let mut writer = IntervalLogWriterBuilder::new()
         .add_comment("response times in nanoseconds, one line per second")
-        .with_start_time(begin)
+        .with_start_time(timeline.began)
         .with_max_value_divisor(1e6)
         .begin_log_with(&mut out, &mut serializer)?;
     for entry in timeline.entries().iter().filter(|entry| !entry.warmup) {
@@ -37,7 +37,7 @@ mod tests {
             let second = Second { index, response: response.clone(), failed: 0, in_flight: 0, warmup };
             timeline.push(&second).unwrap();
         }
-        let log = interval_log(&timeline, SystemTime::UNIX_EPOCH).unwrap();
+        let log = interval_log(&timeline).unwrap();
         let intervals =
             IntervalLogIterator::new(&log).filter(|entry| matches!(entry, Ok(LogEntry::Interval(_)))).count();
         assert_eq!(intervals, 1);

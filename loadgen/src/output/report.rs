@@ -10,7 +10,7 @@ use crate::{
     },
     run::{Outcome, Settings},
     units::{show_count, show_nanos, three_digits},
-    workload::{mix::Pace, operation::Operation},
+    workload::{mix::Pace, operation::Operation, verify::Findings},
 };
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
@@ -103,37 +103,7 @@ pub struct Failure {
 }
 
 /// One second of the run. In a run of more than two hours, several seconds are merged.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
-pub struct SecondResult {
-    /// The number of its first second, from the start of the warm-up.
-    pub second: u64,
-    /// The number of seconds that it covers.
-    #[serde(default = "one")]
-    pub width: u64,
-    /// Belongs to the warm-up.
-    pub warmup: bool,
-    /// Successes.
-    pub succeeded: u64,
-    /// Failures.
-    pub failed: u64,
-    /// In flight at its end.
-    pub in_flight: u64,
-    /// Response times.
-    pub response_ns: Latency,
-}
-
-fn one() -> u64 {
-    1
-}
-
-/// The result of `--verify`.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
-pub struct Verification {
-    /// The number of checks.
-    pub checks: u64,
-    /// The count and some examples of each kind of violation.
-    pub violations: BTreeMap<String, (u64, Vec<String>)>,
-}
+pub type SecondResult = Entry<Latency>;
 
 /// The connections that were lost after the warm-up, and the outages of the server.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
@@ -186,7 +156,7 @@ pub struct Report {
     /// How late requests left for reasons of the generator.
     pub(crate) schedule_lag_ns: Latency,
     /// The result of `--verify`.
-    pub verification: Option<Verification>,
+    pub verification: Option<Findings>,
     /// Ended early.
     pub interrupted: bool,
     /// Caveats that limit the meaning of the measurements.
@@ -275,14 +245,7 @@ impl Report {
             client_cpu_ns_per_operation: spent.client_cpu as f64 / handled,
             client_utilisation: spent.client_cpu as f64 / elapsed / settings.cores as f64,
             schedule_lag_ns: Latency::of(&measured.lag),
-            verification: outcome.findings.as_ref().map(|findings| Verification {
-                checks: findings.checks,
-                violations: findings
-                    .violations
-                    .iter()
-                    .map(|(kind, found)| ((*kind).to_owned(), found.clone()))
-                    .collect(),
-            }),
+            verification: outcome.findings.clone(),
             interrupted: outcome.interrupted,
             remarks: outcome.errors.iter().chain(&measured.notes).cloned().collect(),
         };
@@ -494,15 +457,9 @@ fn curve(histogram: &Histogram<u64>) -> Vec<(f64, Nanos)> {
 }
 
 fn second_result(entry: &Entry) -> SecondResult {
-    SecondResult {
-        second: entry.second,
-        width: entry.width,
-        warmup: entry.warmup,
-        succeeded: entry.succeeded,
-        failed: entry.failed,
-        in_flight: entry.in_flight,
-        response_ns: Latency::of(&entry.response().unwrap_or_else(|_| histogram())),
-    }
+    let Entry { second, width, warmup, succeeded, failed, in_flight, .. } = *entry;
+    let response_ns = Latency::of(&entry.response().unwrap_or_else(|_| histogram()));
+    Entry { second, width, warmup, succeeded, failed, in_flight, response_ns }
 }
 
 pub(crate) fn load_facts(settings: &Settings) -> LoadFacts {

@@ -22,9 +22,7 @@ use crate::{
     },
     workload::{
         layout::FIRST_BYTE,
-        operation::{
-            Mode, Operation, put_create, put_delete, put_multi_end, put_multi_part, put_path, put_set,
-        },
+        operation::{Mode, Operation, put_create, put_delete, put_multi_part, put_path, put_set},
         traffic::Shared,
     },
 };
@@ -38,7 +36,7 @@ use std::{
         mpsc::{Receiver, TryRecvError},
     },
 };
-use zkfast_wire::{Acl, ErrorCode, OpCode};
+use zkfast_wire::{Acl, ErrorCode, OpCode, multi};
 
 /// Memory of the admitted cues: about 10,000 with short paths.
 const QUEUED_BYTES_LIMIT: usize = 3 << 19;
@@ -233,13 +231,7 @@ impl CueSender {
             }
             let link = &links.all[index];
             let has_room = link.is_ready() && at < IN_FLIGHT_LIMIT && link.unsent() < UNSENT_BYTES_LIMIT;
-            let spec = |op| RequestSpec {
-                op,
-                operation: operation(&next.cue),
-                key: 0,
-                note: 0,
-                intended: next.intended,
-            };
+            let spec = |op| RequestSpec::new(op, operation(&next.cue), next.intended);
             let (replay_root, filler) = (&self.replay_root, &mut self.filler);
             match &next.cue.action {
                 Action::Open if at == 0 => {
@@ -261,7 +253,7 @@ impl CueSender {
                                 put_edit(out, replay_root, edit, filler)
                             });
                         }
-                        put_multi_end(out);
+                        multi::put_end(out);
                     })
                 }
                 // The link's next answer, or its connection, makes it runnable again.

@@ -101,7 +101,7 @@ enum Stage {
 }
 
 /// The fan-out of one node to every link.
-pub struct FanOut {
+pub struct FanOut<'a> {
     path: String,
     watched: Watched,
     rereads: Rereads,
@@ -124,7 +124,7 @@ pub struct FanOut {
     deadline: Nanos,
     /// The links that must read the znode again.
     to_reread: VecDeque<usize>,
-    on_connected: Option<Box<dyn FnOnce() + Send>>,
+    on_connected: &'a dyn Fn(),
     stop: Arc<AtomicBool>,
     /// From the set to each event, without the warm-up.
     pub(crate) event_times: Histogram<u64>,
@@ -136,7 +136,7 @@ pub struct FanOut {
     pub failure: Option<String>,
 }
 
-impl FanOut {
+impl<'a> FanOut<'a> {
     /// Changes `path` until `extent` is reached or `stop` is set. `on_connected` is called when all sessions
     /// are open, before the first watch.
     pub fn new(
@@ -144,7 +144,7 @@ impl FanOut {
         watched: Watched,
         rereads: Rereads,
         extent: Extent,
-        on_connected: Box<dyn FnOnce() + Send>,
+        on_connected: &'a dyn Fn(),
         stop: Arc<AtomicBool>,
     ) -> Self {
         Self {
@@ -163,7 +163,7 @@ impl FanOut {
             last_event: 0,
             deadline: TIMEOUT,
             to_reread: VecDeque::new(),
-            on_connected: Some(on_connected),
+            on_connected,
             stop,
             event_times: histogram(),
             rounds: Vec::new(),
@@ -242,7 +242,7 @@ impl FanOut {
     }
 }
 
-impl Load for FanOut {
+impl Load for FanOut<'_> {
     fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn {
         let all = links.all.len();
         if now > self.deadline && self.stage != Stage::Leaving {
@@ -265,9 +265,7 @@ impl Load for FanOut {
                 if let Some(why) = self.startup.failure(all, now) {
                     self.failure.get_or_insert(why);
                 } else if self.startup.ready() == all {
-                    if let Some(on_connected) = self.on_connected.take() {
-                        on_connected();
-                    }
+                    (self.on_connected)();
                     (self.awaited, self.reads_pending) = (vec![false; all], all);
                     for index in 0..all {
                         self.read_and_watch(links.for_writing(index), now);

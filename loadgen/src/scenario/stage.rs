@@ -26,8 +26,9 @@ use crate::{
 use anyhow::anyhow;
 use clap::Parser;
 use std::{
+    cell::Cell,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     thread,
@@ -69,9 +70,7 @@ pub(super) struct ScenarioRun<'a> {
 
 impl ScenarioRun<'_> {
     fn engine<L: Load>(&self, timeout_ms: i32, load: L) -> anyhow::Result<Engine<L>> {
-        let mut links: Vec<Link> = (0..self.sessions)
-            .map(|index| Link::new(index, index as u64, index % self.hosts.list.len()))
-            .collect();
+        let mut links = Link::numbered(0..self.sessions);
         links[0].claim = Some(Claim::of(&self.claimed_root));
         Engine::new(Clock::start(), self.hosts.clone(), timeout_ms, links, load)
     }
@@ -82,13 +81,11 @@ impl ScenarioRun<'_> {
         rereads: Rereads,
         outcome: &mut ScenarioOutcome,
     ) -> anyhow::Result<()> {
-        let (began, connect_time) = (Instant::now(), Arc::new(Mutex::new(Duration::ZERO)));
-        let connect_time_slot = connect_time.clone();
-        let on_connected =
-            Box::new(move || *connect_time_slot.lock().expect("nobody panics with it") = began.elapsed());
+        let (began, connect_time) = (Instant::now(), Cell::new(Duration::ZERO));
+        let on_connected = || connect_time.set(began.elapsed());
         let extent = Extent::Time(nanos(self.arguments.duration));
         let (path, stop) = (self.root.clone(), self.stop.clone());
-        let load = FanOut::new(path, watched, rereads, extent, on_connected, stop);
+        let load = FanOut::new(path, watched, rereads, extent, &on_connected, stop);
         let load = self.engine(SESSION_TIMEOUT_MS, load)?.run()?;
         outcome.fail(load.failure);
         outcome.fail(load.missing.failure());
@@ -104,8 +101,7 @@ impl ScenarioRun<'_> {
         }
         outcome.latency("from the change to the last event", &last_events);
         outcome.latency("from the change until all have read it", &last_reads);
-        let connects =
-            self.sessions as f64 / connect_time.lock().expect("nobody panics with it").as_secs_f64();
+        let connects = self.sessions as f64 / connect_time.get().as_secs_f64();
         outcome.measurement("sessions opened", connects, "a second");
         Ok(())
     }

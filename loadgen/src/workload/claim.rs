@@ -5,7 +5,7 @@ use crate::{
     connection::client::Client,
     workload::operation::{literal, put_delete},
 };
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use zkfast_wire::{ErrorCode, OpCode, SessionId};
 
 /// The claim of one run.
@@ -48,15 +48,14 @@ impl Claim {
         };
     }
 
-    pub(crate) fn is_refused(&self) -> bool {
-        self.state == State::Refused
-    }
-
-    pub(crate) fn refusal(&self) -> String {
-        format!(
+    /// Fails if another generator has created the znode first.
+    pub(crate) fn ensure_not_refused(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.state != State::Refused,
             "another loadgen has begun to work beneath {}; give each a root of its own with --root",
             self.root
-        )
+        );
+        Ok(())
     }
 }
 
@@ -114,9 +113,9 @@ mod tests {
         assert_eq!(claim.path, "/loadgen/running");
         claim.answered(ErrorCode::OK);
         claim.answered(ErrorCode::NODE_EXISTS);
-        assert!(!claim.is_refused());
+        assert!(claim.ensure_not_refused().is_ok());
         let mut other = Claim::of("/loadgen");
         other.answered(ErrorCode::NODE_EXISTS);
-        assert!(other.is_refused() && other.refusal().contains("--root"));
+        assert!(other.ensure_not_refused().unwrap_err().to_string().contains("--root"));
     }
 }

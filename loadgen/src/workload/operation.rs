@@ -145,11 +145,6 @@ pub fn put_multi_part(out: &mut Vec<u8>, op: OpCode, body: impl FnOnce(&mut Vec<
     body(out);
 }
 
-/// The end of a multi.
-pub(crate) fn put_multi_end(out: &mut Vec<u8>) {
-    MultiHeader::END.encode(out);
-}
-
 /// A string that `path` appends, with its length patched in front.
 pub(crate) fn put_path(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>)) {
     let at = out.len();
@@ -180,7 +175,7 @@ mod tests {
         out.clear();
         put_multi_part(&mut out, OpCode::SetData, |out| put_set(out, path, b"1"));
         put_multi_part(&mut out, OpCode::Delete, |out| put_delete(out, path));
-        put_multi_end(&mut out);
+        zkfast_wire::multi::put_end(&mut out);
         match Request::decode(OpCode::Multi, &mut Decoder::new(&out)).unwrap() {
             Request::Multi(parts) => assert_eq!(parts.len(), 2),
             other => panic!("{other:?}"),

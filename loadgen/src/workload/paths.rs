@@ -15,11 +15,6 @@ pub(crate) fn put_sequence_path(root: &str, out: &mut Vec<u8>) {
     put_below(root, "/sequence/s-", out);
 }
 
-/// Appends the path of the parent of all ephemeral nodes.
-pub(crate) fn put_ephemeral_directory(root: &str, out: &mut Vec<u8>) {
-    put_below(root, "/ephemeral", out);
-}
-
 /// Appends the path of the ephemeral node `number` of connection `link`.
 pub(crate) fn put_ephemeral_path(root: &str, link: u64, number: u64, out: &mut Vec<u8>) {
     put_below(root, "/ephemeral/e", out);

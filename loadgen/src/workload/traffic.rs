@@ -64,7 +64,7 @@ pub(crate) struct Shared {
     /// Set by Ctrl-C, or by a core that has failed.
     pub stop: Arc<AtomicBool>,
     /// Why the run cannot be done.
-    pub failure: Mutex<Option<String>>,
+    failure: Mutex<Option<String>>,
     pub(crate) presence: Presence,
 }
 
@@ -84,6 +84,11 @@ impl Shared {
     pub fn fail(&self, why: String) {
         self.failure.lock().expect("nobody panics with it").get_or_insert(why);
         self.stop.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the reason of the first call of [`Self::fail`] as an error.
+    pub fn ensure_no_failure(&self) -> anyhow::Result<()> {
+        self.failure.lock().expect("nobody panics with it").take().map_or(Ok(()), |why| anyhow::bail!(why))
     }
 
     fn stopped(&self) -> bool {
@@ -346,12 +351,9 @@ impl Traffic {
         let mut later = Vec::new();
         while let Some(task) = self.deferred.pop() {
             match task {
-                Deferred::Refill(index) => self.refill(links, index, now),
-                Deferred::Completed(index) => {
-                    if links.all[index].is_ready() {
-                        self.complete(links.for_writing(index), now);
-                    }
-                }
+                Deferred::Refill(index) | Deferred::Completed(index) if !links.all[index].is_ready() => {}
+                Deferred::Refill(index) => self.fill(links.for_writing(index), now),
+                Deferred::Completed(index) => self.complete(links.for_writing(index), now),
                 Deferred::BeginSessions => self.begin_waiting_sessions(links, now),
                 Deferred::SetWatched(at) => {
                     if !self.set_watched(links, at, now) {
@@ -362,13 +364,6 @@ impl Traffic {
             }
         }
         self.deferred = later;
-    }
-
-    /// Brings a link of a closed loop to its number of operations under way.
-    fn refill(&mut self, links: &mut Links, index: usize, now: Nanos) {
-        if matches!(self.plan.pace, Pace::Closed { .. }) && links.all[index].is_ready() {
-            self.fill(links.for_writing(index), now);
-        }
     }
 
     /// At the start of a closed loop's measurement, counts the requests of the lost connections as failed.
@@ -475,7 +470,9 @@ impl Load for Traffic {
                 witness.session(link.session.id);
             }
         } else {
-            self.session_ready(link, now);
+            // A `session` operation closes its session as soon as it is open.
+            let state = &self.link_states[link.index];
+            link.close_session(state.session_intended, state.session_began, now);
         }
     }
 

@@ -15,19 +15,23 @@
 //!   that nobody has written.
 
 use crate::{
-    connection::client::Client,
+    connection::{client::Client, reply::data_and_stat},
     workload::{
         keys::KeySpace,
         operation::{literal, put_path, put_read},
-        paths::{put_created_path, put_ephemeral_directory, put_sequence_path},
+        paths::{put_created_path, put_sequence_path},
         stamp::{Expectation, Stamp},
     },
 };
 mod reading;
 
 use reading::List;
-use std::collections::{BTreeMap, HashMap, HashSet};
-use zkfast_wire::{ErrorCode, OpCode, SessionId, Stat, Zxid, jute::Decoder};
+use serde::{Deserialize, Serialize};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashMap, HashSet},
+};
+use zkfast_wire::{ErrorCode, OpCode, SessionId, Stat, Zxid};
 
 /// The most pairs of a connection and a znode whose last version one thread remembers. Further pairs are not
 /// checked.
@@ -49,11 +53,26 @@ struct Sets {
     in_doubt: u32,
 }
 
+impl Sets {
+    fn add(&mut self, other: Self) {
+        if other.count > 0 && (self.count == 0 || other.first_version < self.first_version) {
+            self.first_version = other.first_version;
+        }
+        self.count += other.count;
+        self.in_doubt += other.in_doubt;
+        // Two parts of one multi may set one key.
+        if (other.mzxid, other.version) > (self.mzxid, self.version) {
+            (self.mzxid, self.version, self.stamp) = (other.mzxid, other.version, other.stamp);
+        }
+    }
+}
+
 /// The last acknowledged operation on a znode that a connection creates.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Fate {
-    #[default]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Fate {
+    /// A create or delete was sent, and its answer never came.
     Unknown,
+    /// With this value, by this transaction.
     Created(Stamp, Zxid),
     Deleted,
 }
@@ -67,18 +86,18 @@ struct Sequential {
 }
 
 /// The number of checks, and the violations that they found.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Findings {
     /// The number of checks.
     pub checks: u64,
     /// Violations by kind, with how many and some examples.
-    pub violations: BTreeMap<&'static str, (u64, Vec<String>)>,
+    pub violations: BTreeMap<Cow<'static, str>, (u64, Vec<String>)>,
 }
 
 impl Findings {
     /// Notes a violation.
     pub(crate) fn violation(&mut self, kind: &'static str, example: impl FnOnce() -> String) {
-        let (count, examples) = self.violations.entry(kind).or_default();
+        let (count, examples) = self.violations.entry(kind.into()).or_default();
         *count += 1;
         if examples.len() < EXAMPLES {
             examples.push(example());
@@ -143,15 +162,9 @@ impl Witness {
         self.findings.check(stat.mzxid == zxid, "the answer to a set is not of that set", || {
             format!("connection {link}, key {key}: mzxid {} in an answer of zxid {zxid}", stat.mzxid)
         });
-        let own = self.sets.entry(key).or_default();
-        if own.count == 0 || stat.version < own.first_version {
-            own.first_version = stat.version;
-        }
-        own.count += 1;
-        // Two parts of one multi may set one key.
-        if (stat.mzxid, stat.version) > (own.mzxid, own.version) {
-            (own.mzxid, own.version, own.stamp) = (stat.mzxid, stat.version, stamp);
-        }
+        let Stat { mzxid, version, .. } = *stat;
+        let set = Sets { mzxid, version, stamp, first_version: version, count: 1, in_doubt: 0 };
+        self.sets.entry(key).or_default().add(set);
     }
 
     /// A set was sent and its answer never came.
@@ -206,22 +219,8 @@ impl Witness {
         self.sequences_in_doubt.insert(stamp);
     }
 
-    /// Node `number` of `link` was created, by the transaction `zxid`.
-    pub(crate) fn created(&mut self, link: u64, number: u64, stamp: Stamp, zxid: Zxid) {
-        self.fate(link, number, Fate::Created(stamp, zxid));
-    }
-
-    /// Node `number` of `link` was deleted.
-    pub(crate) fn deleted(&mut self, link: u64, number: u64) {
-        self.fate(link, number, Fate::Deleted);
-    }
-
-    /// A create or delete of it was sent and its answer never came.
-    pub(crate) fn node_in_doubt(&mut self, link: u64, number: u64) {
-        self.fate(link, number, Fate::Unknown);
-    }
-
-    fn fate(&mut self, link: u64, number: u64, fate: Fate) {
+    /// Records the outcome of a create or delete of node `number` of `link`.
+    pub(crate) fn set_fate(&mut self, link: u64, number: u64, fate: Fate) {
         let fates = self.created.entry(link).or_default();
         let index = usize::try_from(number).expect("numbers count nodes in memory");
         if fates.len() <= index {
@@ -266,15 +265,7 @@ impl Witness {
     pub fn add(&mut self, other: Self) {
         self.findings.add(other.findings);
         for (key, theirs) in other.sets {
-            let own = self.sets.entry(key).or_default();
-            own.in_doubt += theirs.in_doubt;
-            if theirs.count > 0 && (own.count == 0 || theirs.first_version < own.first_version) {
-                own.first_version = theirs.first_version;
-            }
-            own.count += theirs.count;
-            if (theirs.mzxid, theirs.version) > (own.mzxid, own.version) {
-                (own.mzxid, own.version, own.stamp) = (theirs.mzxid, theirs.version, theirs.stamp);
-            }
+            self.sets.entry(key).or_default().add(theirs);
         }
         self.sequences.extend(other.sequences);
         self.sequences_in_doubt.extend(other.sequences_in_doubt);
@@ -282,13 +273,13 @@ impl Witness {
         self.sessions.extend(other.sessions);
     }
 
-    /// Reads back all that was acknowledged by a run beneath `root`.
+    /// Reads back all that was acknowledged by a run beneath `root`. Returns the findings of the whole run.
     pub(crate) fn read_back(
-        &mut self,
+        mut self,
         client: &mut Client,
         root: &str,
         keys: &KeySpace,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Findings> {
         // The writes may have been acknowledged by other servers than this client's.
         client.call(OpCode::Sync, |out| put_path(out, literal(root)))?;
         client.pipeline(
@@ -301,7 +292,8 @@ impl Witness {
         )?;
         self.read_created(client, root)?;
         self.read_sequences(client, root)?;
-        self.look_for_ephemerals(client, root)
+        self.look_for_ephemerals(client, root)?;
+        Ok(self.findings)
     }
 
     fn read_created(&mut self, client: &mut Client, root: &str) -> anyhow::Result<()> {
@@ -385,9 +377,7 @@ impl Witness {
 
     /// Checks the ephemeral znodes that remain after the run.
     fn look_for_ephemerals(&mut self, client: &mut Client, root: &str) -> anyhow::Result<()> {
-        let mut parent = Vec::new();
-        put_ephemeral_directory(root, &mut parent);
-        let parent = String::from_utf8_lossy_owned(parent);
+        let parent = format!("{root}/ephemeral");
         for name in client.children(&parent)?.unwrap_or_default() {
             let path = format!("{parent}/{name}");
             let Some((_, stat)) = client.get(&path)? else { continue };
@@ -413,13 +403,6 @@ fn found(code: ErrorCode) -> String {
     if code.is_ok() { "a node".to_owned() } else { code.to_string() }
 }
 
-fn decoded(code: ErrorCode, body: &[u8]) -> Option<(&[u8], Stat)> {
-    let mut decoder = Decoder::new(body);
-    let data = decoder.buffer("data").ok()?.unwrap_or_default();
-    let stat = Stat::decode(&mut decoder).ok()?;
-    code.is_ok().then_some((data, stat))
-}
-
 /// Describes a value by its length and its first bytes.
 fn describe_value(value: &[u8]) -> String {
     let begin: String = value.iter().take(12).map(|byte| format!("{byte:02x}")).collect();
@@ -435,7 +418,7 @@ fn compare_created(
     code: ErrorCode,
     body: &[u8],
 ) {
-    let Some((data, stat)) = decoded(code, body) else {
+    let Some((data, stat)) = data_and_stat(code, body) else {
         return findings.check(false, "an acknowledged create is lost", || {
             format!("{}: expected the node of zxid {zxid}, found {}", path(), found(code))
         });
@@ -476,7 +459,7 @@ fn compare_sets(
     if sets.count == 0 {
         return;
     }
-    let Some((data, stat)) = decoded(code, body) else {
+    let Some((data, stat)) = data_and_stat(code, body) else {
         return findings.check(false, "an acknowledged set is lost", || {
             format!("{path}: expected mzxid {}, found {}", sets.mzxid, found(code))
         });
@@ -530,8 +513,8 @@ mod tests {
         out
     }
 
-    fn kinds(findings: &Findings) -> Vec<&'static str> {
-        findings.violations.keys().copied().collect()
+    fn kinds(findings: &Findings) -> Vec<&str> {
+        findings.violations.keys().map(|kind| &**kind).collect()
     }
 
     /// Danger: a wrong result goes unnoticed, or is reported without its path.

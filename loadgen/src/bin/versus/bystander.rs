@@ -3,9 +3,8 @@
 
 use crate::{
     group::Group,
-    rows::{Compared, Lengths, WARMUP, load},
+    rows::{Compared, Lengths, WARMUP, load, warm_and_measure},
     table::Spread,
-    warmup::warm_both,
 };
 use anyhow::ensure;
 use loadgen::{connection::hosts::Hosts, run};
@@ -43,23 +42,16 @@ pub fn measure(
     lengths: Lengths,
 ) -> anyhow::Result<Compared<BystanderSample>> {
     let arguments = format!("--closed --mix set -c {clients} --in-flight {in_flight}");
-    let warmups = warm_both(groups, &arguments, lengths)?;
-    let mut all = [Vec::new(), Vec::new()];
-    for pair in 1..=lengths.pairs {
-        for (group, all) in groups.iter_mut().zip(&mut all) {
-            group.resume()?;
-            let (hosts, is_over) = (group.hosts.clone(), AtomicBool::new(false));
-            let (sample, median_ms) = thread::scope(|scope| {
-                let bystander = scope.spawn(|| write_until(&hosts, &is_over));
-                let sample = load(&arguments, group, pair, WARMUP, lengths.measure);
-                is_over.store(true, Relaxed);
-                (sample, bystander.join().expect("the bystander does not panic"))
-            });
-            group.pause();
-            all.push(BystanderSample { rate: sample?.rate, median_ms: median_ms? });
-        }
-    }
-    Ok(Compared { samples: all, warmups })
+    warm_and_measure(groups, &arguments, lengths, |group, pair| {
+        let (hosts, is_over) = (&group.hosts, AtomicBool::new(false));
+        thread::scope(|scope| {
+            let bystander = scope.spawn(|| write_until(hosts, &is_over));
+            let sample = load(&arguments, group, pair, WARMUP, lengths.measure);
+            is_over.store(true, Relaxed);
+            let median_ms = bystander.join().expect("the bystander does not panic");
+            Ok(BystanderSample { rate: sample?.rate, median_ms: median_ms? })
+        })
+    })
 }
 
 /// Sets one znode again and again. Returns the median latency in milliseconds.

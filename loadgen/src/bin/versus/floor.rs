@@ -305,7 +305,7 @@ mod tests {
     #[test]
     fn reply_follows_the_log_writes_of_a_quorum() {
         for count in [1, 3] {
-            let leader_port = crate::servers::free_port().unwrap();
+            let leader_port = crate::servers::free_ports(1).unwrap()[0];
             let start = |id| {
                 let (listener, home) =
                     (TcpListener::bind("127.0.0.1:0").unwrap(), tempfile::tempdir().unwrap());

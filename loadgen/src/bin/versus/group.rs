@@ -12,7 +12,10 @@ use loadgen::{
     units::ByteRange,
     workload::operation::{Mode, literal, put_create},
 };
-use rustix::fs::{major, minor};
+use rustix::{
+    fs::{major, minor},
+    process::Signal,
+};
 use std::{
     cell::Cell,
     fs,
@@ -147,13 +150,13 @@ impl Group {
 
     /// Suspends the servers, so that they take no CPU time while the other group is measured.
     pub fn pause(&self) {
-        self.members.iter().for_each(Server::pause);
+        self.members.iter().for_each(|member| member.signal(Signal::STOP));
     }
 
     /// Resumes the servers. An ensemble may need an election after a long suspension, so this waits until its
     /// members open sessions.
     pub fn resume(&mut self) -> anyhow::Result<()> {
-        self.members.iter().for_each(Server::resume);
+        self.members.iter().for_each(|member| member.signal(Signal::CONT));
         if self.members.len() > 1 {
             self.members.iter_mut().try_for_each(Server::wait)?;
         }
@@ -176,6 +179,13 @@ impl Group {
         let dead = self.members.remove(member);
         self.members.insert(member, dead.spawn_again("")?);
         self.members[member].wait()
+    }
+
+    /// Stops a member in an orderly way, and starts it again on its data. Returns the time from the start of
+    /// the process to its first answered handshake.
+    pub fn stop_and_start(&mut self, member: usize) -> anyhow::Result<Duration> {
+        self.members[member].terminate()?;
+        self.revive(member).map(|()| self.members[member].start_time)
     }
 
     /// Kills the leader, and returns the time until a survivor has accepted a write. Then restarts the killed

@@ -10,7 +10,7 @@ use crate::{
     replay, secure,
     servers::Product,
     table::Sample,
-    warmup::{ROUND, WarmupEnd, warm_both, warm_by},
+    warmup::{ROUND, WarmupEnd, warm, warm_by},
 };
 use anyhow::{Context, bail};
 use clap::Parser;
@@ -355,17 +355,34 @@ pub fn measure(
             None => return Ok(None),
         },
     };
-    let warmups = warm_both(&mut sides.groups, &arguments, lengths)?;
+    let compared = warm_and_measure(&mut sides.groups, &arguments, lengths, |group, pair| {
+        load(&arguments, group, pair, WARMUP.min(lengths.measure), lengths.measure)
+    })?;
+    *kept = (!grows_tree(&plan.pace)).then_some(sides);
+    Ok(Some(compared))
+}
+
+/// Warms both sides for loadgen's `arguments`. Then measures them alternately, each while the other is
+/// suspended, and leaves both suspended. `measure` also gets the number of the pair.
+pub fn warm_and_measure<T>(
+    groups: &mut [Group; 2],
+    arguments: &str,
+    lengths: Lengths,
+    measure: impl Fn(&Group, usize) -> anyhow::Result<T>,
+) -> anyhow::Result<Compared<T>> {
+    // The idle side keeps running: an ensemble that is suspended for longer than `syncLimit` loses its leader.
+    groups.iter_mut().try_for_each(Group::resume)?;
+    let warmups = [warm(&groups[0], arguments, lengths)?, warm(&groups[1], arguments, lengths)?];
+    groups.iter().for_each(Group::pause);
     let mut samples = [Vec::new(), Vec::new()];
     for pair in 1..=lengths.pairs {
-        for (group, samples) in sides.groups.iter_mut().zip(&mut samples) {
+        for (group, samples) in groups.iter_mut().zip(&mut samples) {
             group.resume()?;
-            samples.push(load(&arguments, group, pair, WARMUP.min(lengths.measure), lengths.measure)?);
+            samples.push(measure(group, pair)?);
             group.pause();
         }
     }
-    *kept = (!grows_tree(&plan.pace)).then_some(sides);
-    Ok(Some(Compared { samples, warmups }))
+    Ok(Compared { samples, warmups })
 }
 
 /// Measures a `replay-*` row. The idle side keeps running, because an ensemble that is suspended for longer
@@ -412,18 +429,14 @@ fn lay_out(settings: &Settings, group: &Group) -> anyhow::Result<()> {
     if uses_keys && group.keys.replace(keys) == keys {
         plan.keys.count = 0;
     }
-    let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
-    layout::prepare(&mut client, &plan, settings.list_children, &AtomicBool::new(false))?;
-    client.close();
-    Ok(())
+    settings
+        .in_session(|client| layout::prepare(client, &plan, settings.list_children, &AtomicBool::new(false)))
 }
 
 /// Deletes the znodes that a mix leaves behind, which would otherwise enlarge the snapshots of all later loads.
 pub fn remove_leftovers(settings: &Settings) -> anyhow::Result<()> {
     if settings.plan.pace.has(Operation::Delete) || settings.plan.pace.has(Operation::Children) {
-        let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
-        client.delete_tree(&settings.plan.root)?;
-        client.close();
+        settings.in_session(|client| client.delete_tree(&settings.plan.root))?;
     }
     Ok(())
 }
@@ -464,7 +477,6 @@ pub fn prepare(
     warmup: Duration,
     measure: Duration,
 ) -> anyhow::Result<Settings> {
-    loadgen::measure::process::raise_open_files_limit();
     let plan = Arc::make_mut(&mut settings.plan);
     // The znodes of a load may stay, so each load has a root of its own.
     plan.root = format!("/loadgen{}", group.loads.replace(group.loads.get() + 1));

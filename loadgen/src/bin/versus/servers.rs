@@ -238,36 +238,19 @@ impl Server {
         self.child.id()
     }
 
-    /// Stops the process in an orderly way and starts it again on the same data.
-    pub fn restart(mut self) -> anyhow::Result<Self> {
-        self.terminate()?;
-        let mut again = Self::spawn(&self.product, self.config.clone())?;
-        again.wait()?;
-        Ok(again)
-    }
-
     /// The directory of its snapshots and transaction logs.
     pub fn data_directory(&self) -> PathBuf {
         self.config.directory.join("data/version-2")
     }
 
-    /// Suspends the process, so that it takes no CPU time while the other side is measured.
-    pub fn pause(&self) {
-        self.signal(Signal::STOP);
-    }
-
-    pub fn resume(&self) {
-        self.signal(Signal::CONT);
-    }
-
-    fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         // A process that has ended shows at the next use of the server.
         let _ = kill_process(pid.expect("a child has a pid"), signal);
     }
 
-    fn terminate(&mut self) -> anyhow::Result<()> {
-        self.resume();
+    /// Stops the process in an orderly way, unless it is suspended.
+    pub fn terminate(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::TERM);
         let began = Instant::now();
         while self.child.try_wait()?.is_none() {
@@ -315,11 +298,6 @@ fn tail(log: &Path) -> String {
     let text = fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = text.lines().rev().take(8).collect();
     lines.into_iter().rev().collect::<Vec<_>>().join(" | ")
-}
-
-/// A port that is free now.
-pub fn free_port() -> anyhow::Result<u16> {
-    Ok(free_ports(1)?[0])
 }
 
 /// Distinct free ports. Each stays bound until all are found.

@@ -58,19 +58,6 @@ impl fmt::Display for WarmupEnd {
     }
 }
 
-/// Warms both sides for the load with loadgen's `arguments`, and leaves them suspended.
-pub fn warm_both(
-    groups: &mut [Group; 2],
-    arguments: &str,
-    lengths: Lengths,
-) -> anyhow::Result<[WarmupEnd; 2]> {
-    // The idle side keeps running: an ensemble that is suspended for longer than `syncLimit` loses its leader.
-    groups.iter_mut().try_for_each(Group::resume)?;
-    let ends = [warm(&groups[0], arguments, lengths)?, warm(&groups[1], arguments, lengths)?];
-    groups.iter().for_each(Group::pause);
-    Ok(ends)
-}
-
 /// Warms one side, which must be running.
 pub fn warm(group: &Group, arguments: &str, lengths: Lengths) -> anyhow::Result<WarmupEnd> {
     let settings = warmup_load(arguments)?;

@@ -6,10 +6,10 @@ use crate::{
     connection::{
         engine::Loss,
         link::{InFlight, Link, Phase},
-        reply::RawReply,
+        reply::{RawReply, data_and_stat},
     },
     measure::clock::Nanos,
-    workload::{operation::Operation, paths::put_sequence_path, stamp::Stamp},
+    workload::{operation::Operation, paths::put_sequence_path, stamp::Stamp, verify::Fate},
 };
 use zkfast_wire::{ErrorCode, Stat, jute::Decoder, multi::MultiResult};
 
@@ -44,10 +44,7 @@ impl Traffic {
             }
         }
         match request.operation {
-            Operation::Watch => {
-                let watched_at = reply.data_mzxid().filter(|_| code.is_ok());
-                self.watch_answered(link, request.key, watched_at, now);
-            }
+            Operation::Watch => self.watch_answered(link, request.key, reply.data_mzxid(), now),
             Operation::Set if request.key >= WATCHED_FROM => {
                 self.watched_set_answered(request.key, code.is_ok() && is_well_formed, now);
             }
@@ -65,7 +62,7 @@ impl Traffic {
         let mut body = Decoder::new(reply.body);
         match request.operation {
             Operation::Set | Operation::Exists => Stat::decode(&mut body).is_ok(),
-            Operation::Get | Operation::Watch => reply.data_and_stat().is_some(),
+            Operation::Get | Operation::Watch => data_and_stat(reply.code, reply.body).is_some(),
             Operation::Ephemeral | Operation::Churn if request.key == DELETES => true,
             Operation::Create
             | Operation::CreateSequential
@@ -91,7 +88,7 @@ impl Traffic {
     /// Handles the reply to a read that `--verify` has added, of a watched or an ephemeral znode.
     fn check_answered(&mut self, link: &Link, request: &InFlight, reply: &RawReply<'_>) {
         if request.key >= WATCHED_FROM {
-            if let Some(mzxid) = reply.data_mzxid().filter(|_| reply.code.is_ok()) {
+            if let Some(mzxid) = reply.data_mzxid() {
                 self.watched_read(request.key, mzxid);
             }
             return;
@@ -107,7 +104,7 @@ impl Traffic {
     fn verify_reply(&mut self, link: &mut Link, request: &InFlight, reply: &RawReply<'_>, code: ErrorCode) {
         let Some(witness) = &mut self.witness else { return };
         witness.zxid(link.number, link.session.last_zxid, reply.zxid);
-        let (connection, key) = (link.number, request.key);
+        let (connection, key, stamp) = (link.number, request.key, Stamp(request.note));
         if !code.is_ok() {
             return;
         }
@@ -117,13 +114,13 @@ impl Traffic {
                 if key < WATCHED_FROM
                     && let Ok(stat) = Stat::decode(&mut body) =>
             {
-                witness.set(connection, key, Stamp(request.note), &stat, reply.zxid, "set");
+                witness.set(connection, key, stamp, &stat, reply.zxid, "set");
             }
-            Operation::Get if let Some((data, stat)) = reply.data_and_stat() => {
+            Operation::Get if let Some((data, stat)) = data_and_stat(code, reply.body) => {
                 witness.read(connection, key, &stat, request.operation.name());
                 witness.value(connection, Some(key), data, &stat);
             }
-            Operation::Watch if let Some((data, stat)) = reply.data_and_stat() => {
+            Operation::Watch if let Some((data, stat)) = data_and_stat(code, reply.body) => {
                 witness.value(connection, None, data, &stat);
             }
             Operation::Children if self.plan.pace.has(Operation::Churn) => {
@@ -148,12 +145,12 @@ impl Traffic {
                     format!("{sets} of {}", self.plan.multi_parts)
                 });
             }
-            Operation::Create => witness.created(connection, key, Stamp(request.note), reply.zxid),
-            Operation::Delete => witness.deleted(connection, key),
+            Operation::Create => witness.set_fate(connection, key, Fate::Created(stamp, reply.zxid)),
+            Operation::Delete => witness.set_fate(connection, key, Fate::Deleted),
             Operation::CreateSequential if let Ok(path) = body.text("CreateResponse.path") => {
                 let mut prefix = Vec::new();
                 put_sequence_path(&self.plan.root, &mut prefix);
-                witness.sequence(&path, &prefix, Stamp(request.note), reply.zxid);
+                witness.sequence(&path, &prefix, stamp, reply.zxid);
             }
             _ => {}
         }
@@ -169,7 +166,7 @@ impl Traffic {
                     witness.set_in_doubt((request.key + part) % self.plan.keys.count);
                 }
             }
-            Operation::Create | Operation::Delete => witness.node_in_doubt(link, request.key),
+            Operation::Create | Operation::Delete => witness.set_fate(link, request.key, Fate::Unknown),
             Operation::CreateSequential => witness.sequence_in_doubt(Stamp(request.note)),
             _ => {}
         }

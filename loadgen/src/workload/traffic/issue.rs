@@ -10,14 +10,13 @@ use crate::{
     workload::{
         mix::Pace,
         operation::{
-            Mode, Operation, literal, put_create, put_delete, put_multi_end, put_multi_part, put_path,
-            put_read, put_set,
+            Mode, Operation, literal, put_create, put_delete, put_multi_part, put_path, put_read, put_set,
         },
         paths::{put_churned_path, put_created_path, put_ephemeral_path, put_list_path, put_sequence_path},
         stamp::Stamp,
     },
 };
-use zkfast_wire::OpCode;
+use zkfast_wire::{OpCode, multi};
 
 /// The `key` of an `ephemeral` or `churn` request that deletes its znode. One that creates it has 0.
 pub(super) const DELETES: u64 = 1;
@@ -128,14 +127,8 @@ impl Traffic {
         state.created += 1;
         let stamp = self.next_stamp();
         let (root, connection) = (&self.plan.root, link.number);
-        let spec = RequestSpec {
-            op: OpCode::Create,
-            operation: Operation::Create,
-            key: number,
-            note: stamp.0,
-            intended,
-        };
-        link.request(now, spec, |out| {
+        let spec = RequestSpec::new(OpCode::Create, Operation::Create, intended);
+        link.request(now, RequestSpec { key: number, note: stamp.0, ..spec }, |out| {
             let path = |out: &mut Vec<u8>| put_created_path(root, connection, number, out);
             put_create(out, path, &self.value[..stamp.bytes()], Mode::Persistent);
         });
@@ -148,14 +141,8 @@ impl Traffic {
         self.written += parts;
         let keys = &self.plan.keys;
         let value = &mut self.value;
-        let spec = RequestSpec {
-            op: OpCode::Multi,
-            operation: Operation::Multi,
-            key: first,
-            note: first_stamp.0,
-            intended,
-        };
-        link.request(now, spec, |out| {
+        let spec = RequestSpec::new(OpCode::Multi, Operation::Multi, intended);
+        link.request(now, RequestSpec { key: first, note: first_stamp.0, ..spec }, |out| {
             for part in 0..parts {
                 // The parts get consecutive stamps, because the low bits of a stamp are the write's number.
                 Stamp(first_stamp.0 + part).write(value);
@@ -164,7 +151,7 @@ impl Traffic {
                     put_set(out, |out| keys.put((first + part) % keys.count, out), value);
                 });
             }
-            put_multi_end(out);
+            multi::put_end(out);
         });
     }
 
@@ -216,12 +203,6 @@ impl Traffic {
         {
             self.waiting_sessions.pop_front();
         }
-    }
-
-    /// Closes the session that a `session` operation has just opened.
-    pub(super) fn session_ready(&mut self, link: &mut Link, now: Nanos) {
-        let state = self.link_states[link.index];
-        link.close_session(state.session_intended, state.session_began, now);
     }
 
     /// Ends a `session` operation. In a closed loop, its owner may then begin another operation.

@@ -101,14 +101,8 @@ impl Traffic {
         *cycle = Cycle { state: State::Arming, zxid: Zxid(i64::MAX) };
         self.in_flight += 1;
         let (root, number) = (&self.plan.root, link.number);
-        let spec = RequestSpec {
-            op: OpCode::GetData,
-            operation: Operation::Watch,
-            key: slot as u64,
-            note: 0,
-            intended,
-        };
-        link.request(now, spec, |out| {
+        let spec = RequestSpec::new(OpCode::GetData, Operation::Watch, intended);
+        link.request(now, RequestSpec { key: slot as u64, ..spec }, |out| {
             put_read(out, |out| put_watched_path(root, number, slot as u64, out), true);
         });
     }

@@ -106,7 +106,7 @@ mod tests {
     }
 
     fn kinds(witness: &Witness) -> Vec<&str> {
-        witness.findings.violations.keys().copied().collect()
+        witness.findings.violations.keys().map(|kind| &**kind).collect()
     }
 
     #[test]
