@@ -4,7 +4,7 @@
 use crate::{
     args::{Command, CompareArgs, Invocation, ReplayArgs, RunArgs, ScenarioArgs, SearchArgs, SourceArgs},
     find_max::{self, Objective, Search, Step, Verdict},
-    measure::clock::nanos,
+    measure::clock::{SECOND, nanos},
     output::{
         compare,
         hdr_log::interval_log,
@@ -69,7 +69,8 @@ fn run_once(arguments: &RunArgs) -> anyhow::Result<bool> {
     let settings = arguments.settings()?;
     check_outputs([&arguments.json, &arguments.html, &arguments.hlog])?;
     compare::check_alone(&arguments.fail_if, !arguments.pid.is_empty())?;
-    let mut live = Live::of(&settings, arguments.quiet);
+    let seconds = (settings.phases.warmup + settings.phases.duration).div_ceil(SECOND);
+    let mut live = Live::new(arguments.quiet, seconds);
     let outcome = run::run(&settings, stop_on_signals()?, &mut live)?;
     live.finish();
     conclude(arguments, &outcome, &Report::new(&settings, &outcome))

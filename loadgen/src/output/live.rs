@@ -1,8 +1,8 @@
 //! The progress of a run: a bar with one changing line on a terminal, and otherwise a line for each second.
 
 use crate::{
-    measure::{clock::SECOND, timeline::Second},
-    run::{Settings, Watcher},
+    measure::timeline::Second,
+    run::Watcher,
     units::{show_count, show_nanos},
 };
 use indicatif::{ProgressBar, ProgressStyle};
@@ -32,11 +32,6 @@ impl Live {
         let style =
             ProgressStyle::with_template("{bar:24} {pos:>3}/{len} s  {msg}").expect("a constant template");
         Self::Bar(ProgressBar::new(seconds).with_style(style))
-    }
-
-    /// The display for one run with these settings.
-    pub fn of(settings: &Settings, quiet: bool) -> Self {
-        Self::new(quiet, (settings.phases.warmup + settings.phases.duration).div_ceil(SECOND))
     }
 
     /// Takes the bar away.

@@ -121,7 +121,7 @@ pub fn put_create(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>), data: &[u8
 }
 
 /// Body of setData with any version.
-pub(crate) fn put_set(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>), data: &[u8]) {
+pub fn put_set(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>), data: &[u8]) {
     put_path(out, path);
     put_buffer(out, Some(data));
     out.put_i32(-1);

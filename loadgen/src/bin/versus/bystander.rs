@@ -7,13 +7,17 @@ use crate::{
     table::Spread,
 };
 use anyhow::ensure;
-use loadgen::{connection::hosts::Hosts, run};
+use loadgen::{
+    connection::hosts::Hosts,
+    run,
+    workload::operation::{literal, put_set},
+};
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     thread,
     time::{Duration, Instant},
 };
-use zkfast_wire::{Decoder, OpCode, Stat, jute};
+use zkfast_wire::{Decoder, OpCode, Stat};
 
 /// The saturating clients, and the requests that each has in flight.
 pub const LOADS: [(usize, usize); 2] = [(1, 5000), (50, 1000)];
@@ -61,11 +65,7 @@ fn write_until(hosts: &Hosts, is_over: &AtomicBool) -> anyhow::Result<f64> {
     let (mut latencies_ms, mut last_zxid) = (Vec::new(), i64::MAX);
     while !is_over.load(Relaxed) {
         let begun = Instant::now();
-        let (code, reply) = client.call(OpCode::SetData, |out| {
-            jute::put_text(out, PATH);
-            jute::put_buffer(out, Some(&[0; 100]));
-            out.extend((-1_i32).to_be_bytes());
-        })?;
+        let (code, reply) = client.call(OpCode::SetData, |out| put_set(out, literal(PATH), &[0; 100]))?;
         let latency = begun.elapsed();
         ensure!(code.is_ok(), "a set of the bystander failed with {code:?}");
         let zxid = Stat::decode(&mut Decoder::new(&reply))?.mzxid.0;

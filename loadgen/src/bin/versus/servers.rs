@@ -249,7 +249,7 @@ impl Server {
         let _ = kill_process(pid.expect("a child has a pid"), signal);
     }
 
-    /// Stops the process in an orderly way, unless it is suspended.
+    /// Stops the process with SIGTERM, and waits for its end. The process must not be suspended.
     pub fn terminate(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::TERM);
         let began = Instant::now();
