@@ -4,7 +4,7 @@
 pub(crate) use crate::metrics::readiness::NOT_SERVING;
 use crate::metrics::{
     environment,
-    four_letter::{Act, Needs, Word},
+    four_letter::{Needs, Word},
     snapshot::{ConnectionStatus, Mode, QuorumStatus, StatusSnapshot, server_state},
 };
 use crate::output::catalog::{self, Value as Number, decimal, fractional_ms, whole_ms};
@@ -109,7 +109,7 @@ impl Command {
     /// Whether the command shows znodes or sessions, or changes the server. A caller may then run it only if
     /// it may run the equivalent four-letter command.
     pub(crate) fn is_guarded(&self) -> bool {
-        matches!(self.word, Word::Cons | Word::Dump | Word::Wchc | Word::Wchp) || self.word.act() != Act::None
+        matches!(self.word, Word::Cons | Word::Dump | Word::Wchc | Word::Wchp) || self.word.has_side_effect()
     }
 
     /// The whole reply.

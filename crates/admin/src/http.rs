@@ -13,7 +13,6 @@ use super::{
     seats::{EvictionPriority, HttpConnections},
     sessions, shed, tree,
 };
-use crate::metrics::four_letter::Act;
 use hyper::{
     Method, Request, StatusCode,
     body::Incoming,
@@ -172,7 +171,7 @@ impl HttpConnection<'_> {
         }
         // Backups and edits need a header that another site's page cannot send.
         let command = command_of(path, &service.keys.commands).and_then(Command::find);
-        let changes = command.is_some_and(|command| command.word.act() != Act::None);
+        let changes = command.is_some_and(|command| command.word.has_side_effect());
         (is_browser && changes && !service.hosts.is_same_origin(headers)).then_some(
         "This command changes the server, and another site may have asked for it. Follow its link in the list of commands, or \
          use curl.\n",

@@ -33,11 +33,7 @@ mod shed;
 mod tree;
 
 use crate::{
-    metrics::{
-        MetricsRegistry, StatusSnapshot,
-        environment::directory_bytes,
-        four_letter::{Act, Word},
-    },
+    metrics::{MetricsRegistry, StatusSnapshot, environment::directory_bytes, four_letter::Word},
     runtime::{
         audit::AuditSender,
         gather::{Gather, Inquirer},
@@ -307,9 +303,9 @@ impl Service {
     /// Runs a command that is not a listing.
     async fn run(&self, command: &Command, query: &Query) -> Result<JsonReply<Value>, String> {
         let registry = &self.setup.registry;
-        match command.word.act() {
-            Act::ResetServer if registry.is_serving() => registry.reset(),
-            Act::SetTraceMask => {
+        match command.word {
+            Word::Srst if registry.is_serving() => registry.reset(),
+            Word::Stmk => {
                 let mask = query.get("traceMask").and_then(|text| text.parse().ok());
                 registry.set_trace_mask(mask.ok_or("traceMask must be a whole number")?);
             }

@@ -68,7 +68,7 @@ fn print(
         Word::Wchp | Word::Wchc if let Some(notice) = gather.truncation_notice() => Err(notice),
         Word::Wchp | Word::Wchc => print_watches(name, watches.rows(), command.word == Word::Wchp),
         Word::Wchs => {
-            let summary = watches.rows().summary();
+            let summary = watches.summary();
             Ok(json_bytes(&success(name).prepend(WatchTotals {
                 num_connections: summary.connections,
                 num_paths: summary.paths,
@@ -136,6 +136,7 @@ fn print_groups<'r, 'a: 'r>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metrics::watch_list::{WatchListing, WatchPiece};
     use serde_json::json;
     use zkfast_wire::SessionId;
 
@@ -156,7 +157,12 @@ mod tests {
             ),
             (&[], true, "path_to_session_ids", json!({})),
         ] {
-            let printed = print_watches("name", WatchRows::of(watches), is_by_path).unwrap();
+            let (mut listing, mut piece) = (WatchListing::default(), WatchPiece::default());
+            for (session, paths) in watches {
+                paths.iter().for_each(|path| piece.push(path, [*session].into_iter()));
+            }
+            listing.push(piece);
+            let printed = print_watches("name", listing.rows(), is_by_path).unwrap();
             let expected = json!({ field: lists, "command": "name", "error": null });
             assert_eq!(
                 String::from_utf8(printed).unwrap(),

@@ -17,9 +17,8 @@ use crate::{
         watches::registry::WatchRegistry,
     },
     metrics::{
-        four_letter::{Act, Needs, Word},
-        snapshot::QuotaStatus,
-        watch_list::WatchRows,
+        four_letter::{Needs, Word},
+        watch_list::WatchListing,
     },
     output::four_letter,
     runtime::{
@@ -30,7 +29,7 @@ use crate::{
     },
 };
 use std::sync::{Arc, atomic::Ordering::Relaxed};
-use zkfast_tree::{Reader, quota::NamespaceQuota};
+use zkfast_tree::Reader;
 
 /// Output with at least this many rows, about 1 ms of work, is rendered on a background thread.
 const MANY_ROWS: usize = 2000;
@@ -58,7 +57,7 @@ impl CommandRunner<'_> {
             return self.context.close(connection, Disconnect::UnknownProtocol { problem });
         };
         let is_allowed = self.context.config.whitelist.allows(word.text());
-        if is_allowed && word.act() == Act::SetTraceMask {
+        if is_allowed && word == Word::Stmk {
             // Like Apache, this does not wait for the 8 bytes of the mask if they have not arrived (O87).
             let Some(mask) = rest.first_chunk() else {
                 let problem = &"it sent stmk without a mask of 8 bytes after it";
@@ -75,13 +74,13 @@ impl CommandRunner<'_> {
         }
         let mut status = self.context.registry().status(word);
         if is_allowed && word == Word::Mntr && status.serving && self.reader.is_active() {
-            status.quotas = quotas(self.reader);
+            status.quotas = self.reader.quotas();
         }
-        if is_allowed && word.act() == Act::ResetServer {
+        if is_allowed && word == Word::Srst {
             self.context.registry().reset();
         }
         let mut text =
-            four_letter::render(word, &status, WatchRows::default(), &self.context.config.whitelist);
+            four_letter::render(word, &status, &WatchListing::default(), &self.context.config.whitelist);
         if is_allowed && word == Word::Srvr && !status.serving {
             text.extend(self.context.registry().notice().map(|notice| format!("Reason: {notice}\n")));
         }
@@ -94,7 +93,7 @@ impl CommandRunner<'_> {
             return self.begin_gather(gather);
         }
         if gather.word() == Word::Mntr && self.reader.is_active() {
-            gather.add_quotas(quotas(self.reader));
+            gather.add_quotas(self.reader.quotas());
         }
         if let Inquirer::Thread(wake) = gather.inquirer() {
             wake();
@@ -160,7 +159,7 @@ impl CommandRunner<'_> {
             }
             return self.complete_rows(gather, rows);
         }
-        if gather.word().act() == Act::ResetConnections {
+        if gather.word() == Word::Crst {
             self.connections.iter().for_each(|connection| connection.stats.reset());
         }
         match gather.word().needs() {
@@ -191,7 +190,7 @@ impl CommandRunner<'_> {
         let mut render = move |gather: &Gather| {
             let listed = gather.take_watches();
             gather.fill(&mut status);
-            let mut text = four_letter::render(gather.word(), &status, listed.rows(), &whitelist);
+            let mut text = four_letter::render(gather.word(), &status, &listed, &whitelist);
             text.extend(gather.truncation_notice().map(|notice| notice + "\n"));
             text
         };
@@ -218,11 +217,4 @@ impl CommandRunner<'_> {
         self.replies.write_text(&self.context.memory, connection, text);
         self.context.finish(connection, Disconnect::CommandAnswered);
     }
-}
-
-fn quotas(reader: &Reader) -> Vec<QuotaStatus> {
-    let quotas = reader.quotas().into_iter();
-    quotas
-        .map(|(namespace, NamespaceQuota { limit, usage })| QuotaStatus { namespace, limit, usage })
-        .collect()
 }

@@ -394,7 +394,7 @@ impl Server {
         zkfast_admin::output::four_letter::render(
             Word::Mntr,
             &self.registry.status(Word::Mntr),
-            Default::default(),
+            &Default::default(),
             &Whitelist::parse(Some("*"), false),
         )
     }

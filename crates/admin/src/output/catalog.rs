@@ -217,8 +217,9 @@ pub(super) fn meaning(name: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::snapshot::{QuotaStatus, StartStatus};
+    use crate::metrics::snapshot::StartStatus;
     use std::collections::BTreeSet;
+    use zkfast_tree::quota::NamespaceQuota;
 
     #[test]
     fn means_are_printed_as_apache_prints_them() {
@@ -264,7 +265,7 @@ mod tests {
     /// O105: the names that Apache's sets have: the key, then the set.
     #[test]
     fn quotas_have_a_line_for_each_namespace() {
-        let quotas = vec![QuotaStatus { namespace: "a".into(), limit: Some((9, -1)), usage: Some((3, 70)) }];
+        let quotas = [("a".to_owned(), NamespaceQuota { limit: Some((9, -1)), usage: Some((3, 70)) })].into();
         let mut status = StatusSnapshot { quotas, ..StatusSnapshot::default() };
         status.totals.quota_refusals = [("a".to_owned(), 4)].into();
         let lines = lines(&status);

@@ -7,7 +7,7 @@ use crate::metrics::{
     keeper::API_VERSION,
     readiness::NOT_SERVING,
     snapshot::{ConnectionStatus, Mode, StatusSnapshot},
-    watch_list::{WatchRow, WatchRows, WatchSummary},
+    watch_list::{WatchListing, WatchRow, WatchRows, WatchSummary},
 };
 use std::fmt::{Display, Write};
 use zkfast_config::{Whitelist, calendar::java_date, limits, version};
@@ -15,7 +15,7 @@ use zkfast_host::status::obstacles::Obstacle;
 use zkfast_wire::{SessionId, acl::address_text, ensemble::HostPort, keeper::Features};
 
 /// The reply to the command `word`, or its refusal. Only `wchs`, `wchc` and `wchp` use `watches`.
-pub fn render(word: Word, status: &StatusSnapshot, watches: WatchRows<'_>, whitelist: &Whitelist) -> String {
+pub fn render(word: Word, status: &StatusSnapshot, watches: &WatchListing, whitelist: &Whitelist) -> String {
     if !whitelist.allows(word.text()) {
         return format!("{} is not executed because it is not in the whitelist.\n", word.text());
     }
@@ -39,9 +39,9 @@ pub fn render(word: Word, status: &StatusSnapshot, watches: WatchRows<'_>, white
         Word::Cons => cons(status),
         Word::Crst => "Connection stats reset.\n".to_owned(),
         Word::Srst => "Server stats reset.\n".to_owned(),
-        Word::Wchs => wchs(watches),
-        Word::Wchc => wchc(watches),
-        Word::Wchp => wchp(watches),
+        Word::Wchs => wchs(watches.summary()),
+        Word::Wchc => wchc(watches.rows()),
+        Word::Wchp => wchp(watches.rows()),
         Word::Dump => dump(status),
         Word::Hash => hash(status),
         Word::Ftfl => ftfl(status),
@@ -195,8 +195,7 @@ fn java_address(peer: std::net::SocketAddr) -> String {
     HostPort { host: address_text(peer.ip()), port: peer.port() }.to_string()
 }
 
-fn wchs(rows: WatchRows<'_>) -> String {
-    let WatchSummary { connections, paths, watches } = rows.summary();
+fn wchs(WatchSummary { connections, paths, watches }: WatchSummary) -> String {
     format!("{connections} connections watching {paths} paths\nTotal watches:{watches}\n")
 }
 

@@ -117,10 +117,9 @@ fn sample(out: &mut String, name: &str, labels: &[(&str, &str)], value: f64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::snapshot::{
-        DiskSpace, LeaderStatus, LearnerStatus, QuorumStatus, QuotaStatus, StatusSnapshot,
-    };
+    use crate::metrics::snapshot::{DiskSpace, LeaderStatus, LearnerStatus, QuorumStatus, StatusSnapshot};
     use crate::output::catalog;
+    use zkfast_tree::quota::NamespaceQuota;
 
     fn full_status() -> StatusSnapshot {
         let learners =
@@ -131,14 +130,12 @@ mod tests {
             learners: learners.into(),
             ..QuorumStatus::default()
         };
-        let quota = |namespace: &str| QuotaStatus {
-            namespace: namespace.into(),
-            limit: Some((9, -1)),
-            usage: Some((3, 70)),
+        let quota = |namespace: &str| {
+            (namespace.to_owned(), NamespaceQuota { limit: Some((9, -1)), usage: Some((3, 70)) })
         };
         let mut status = StatusSnapshot {
             quorum: Some(quorum),
-            quotas: vec![quota("a"), quota("b\"\\\n")],
+            quotas: [quota("a"), quota("b\"\\\n")].into(),
             ..StatusSnapshot::default()
         };
         status.totals.quota_refusals = [("a".to_owned(), 4)].into();

@@ -1,7 +1,7 @@
 //! The four-letter commands: their names, the data that they need, and their side effects (rows O43, O72-O87).
 //!
 //! A *word* is the name of such a command. The connection that reads it calls [`Word::parse`], checks the
-//! whitelist, fetches the data given by [`Word::needs`], performs [`Word::act`], writes the text that
+//! whitelist, fetches the data given by [`Word::needs`], performs any side effect, writes the text that
 //! `zkfast-admin` renders, and closes. It must also answer a client that has already closed its sending side
 //! (`nc`, row O124).
 
@@ -48,18 +48,6 @@ pub enum Needs {
     Sessions,
     /// `digests` of the pipeline.
     Digests,
-}
-
-/// The side effect of a four-letter word.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Act {
-    None,
-    /// Calls [`super::MetricsRegistry::reset`].
-    ResetServer,
-    /// Every core resets the statistics of its connections.
-    ResetConnections,
-    /// Calls [`super::MetricsRegistry::set_trace_mask`] with the eight bytes after the word.
-    SetTraceMask,
 }
 
 words! {
@@ -114,19 +102,14 @@ impl Word {
         Self::ALL.iter().copied().find(|word| word.text().as_bytes() == bytes)
     }
 
-    /// Perform this side effect only if the whitelist allows the word and the server is serving.
-    pub const fn act(self) -> Act {
-        match self {
-            Self::Srst => Act::ResetServer,
-            Self::Crst => Act::ResetConnections,
-            Self::Stmk => Act::SetTraceMask,
-            _ => Act::None,
-        }
+    /// Whether the command resets statistics or sets the trace mask.
+    pub const fn has_side_effect(self) -> bool {
+        matches!(self, Self::Srst | Self::Crst | Self::Stmk)
     }
 
     /// Whether the word needs rows, or an action, of each core.
     pub fn needs_cores(self) -> bool {
-        self.needs() != Needs::Numbers || self.act() == Act::ResetConnections
+        self.needs() != Needs::Numbers || self == Self::Crst
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
@@ -49,11 +49,8 @@ pub struct MetricsRegistry {
     obstacles: Mutex<Obstacles>,
     events: Mutex<EnsembleEvents>,
     notice: Mutex<Option<String>>,
-    settings: ConfStatus,
-    /// The plain port and the TLS port, or -1. A reconfiguration may change them.
-    client_ports: [AtomicI32; 2],
-    /// `maxClientCnxns`. A reload may change it.
-    connections_per_host_limit: AtomicU32,
+    /// A reconfiguration may change the client ports, and a reload `maxClientCnxns`.
+    settings: Mutex<ConfStatus>,
     started: Instant,
     serving: AtomicBool,
     is_member: bool,
@@ -76,8 +73,6 @@ impl MetricsRegistry {
         let dirs = zkfast_storage::DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
         let namespaces = NamespaceCounters::default();
         let core = |_| Arc::new(CoreCounters { namespaces: namespaces.sibling(), ..CoreCounters::default() });
-        let client_port = if client_port == 0 { -1 } else { client_port.into() };
-        let secure_port = cfg.tls.port.map_or(-1, i32::from);
         let pipeline = Arc::new(PipelineCounters::default());
         pipeline.frame_bytes_limit.set(cfg.limits.frame_bytes.into());
         Self {
@@ -90,9 +85,9 @@ impl MetricsRegistry {
             disks: Mutex::default(),
             obstacles: Mutex::default(),
             events: Mutex::new(EnsembleEvents::new(cfg.server_id.unwrap_or_default(), Instant::now())),
-            settings: ConfStatus {
-                client_port,
-                secure_port,
+            settings: Mutex::new(ConfStatus {
+                client_port: if client_port == 0 { -1 } else { client_port.into() },
+                secure_port: cfg.tls.port.map_or(-1, i32::from),
                 data_dir: absolute(&dirs.snapshots),
                 data_log_dir: absolute(&dirs.logs),
                 tick_ms: cfg.sessions.tick_ms,
@@ -101,9 +96,7 @@ impl MetricsRegistry {
                 session_timeout_ms_max: cfg.sessions.timeout_ms_max,
                 client_listen_backlog: cfg.listen.backlog,
                 server_id: if cfg.is_distributed() { cfg.server_id.unwrap_or_default() } else { ServerId(0) },
-            },
-            client_ports: [client_port, secure_port].map(AtomicI32::new),
-            connections_per_host_limit: cfg.limits.connections_per_host.into(),
+            }),
             started: Instant::now(),
             serving: AtomicBool::new(false),
             is_member: cfg.is_distributed(),
@@ -174,13 +167,12 @@ impl MetricsRegistry {
 
     /// Records the plain port and the TLS port after a reconfiguration.
     pub fn set_client_ports(&self, ports: [Option<u16>; 2]) {
-        for (shown, port) in self.client_ports.iter().zip(ports) {
-            shown.store(port.map_or(-1, i32::from), Relaxed);
-        }
+        let mut settings = locked(&self.settings);
+        [settings.client_port, settings.secure_port] = ports.map(|port| port.map_or(-1, i32::from));
     }
 
     pub fn set_connections_per_host_limit(&self, limit: u32) {
-        self.connections_per_host_limit.store(limit, Relaxed);
+        locked(&self.settings).connections_per_host_limit = limit;
     }
 
     /// Records that a backup has received the current state.
@@ -303,10 +295,11 @@ impl MetricsRegistry {
     pub fn status(&self, word: Word) -> StatusSnapshot {
         let sum = |gauge: fn(&CoreCounters) -> u64| self.cores.iter().map(|core| gauge(core)).sum();
         let baseline = locked(&self.baseline).clone();
+        let settings = locked(&self.settings).clone();
         let directory_bytes = match word {
             Word::Conf | Word::Dirs => (
-                environment::directory_bytes(&self.settings.data_dir),
-                environment::directory_bytes(&self.settings.data_log_dir),
+                environment::directory_bytes(&settings.data_dir),
+                environment::directory_bytes(&settings.data_log_dir),
             ),
             _ => (0, 0),
         };
@@ -360,12 +353,7 @@ impl MetricsRegistry {
             totals,
             response_bytes: combine_sizes(self.cores.iter().map(|core| core.response_bytes.read())),
             record_bytes: self.pipeline.record_bytes.read(),
-            settings: ConfStatus {
-                client_port: self.client_ports[0].load(Relaxed),
-                secure_port: self.client_ports[1].load(Relaxed),
-                connections_per_host_limit: self.connections_per_host_limit.load(Relaxed),
-                ..self.settings.clone()
-            },
+            settings,
             start: self.start.get().copied(),
             directory_bytes,
             trace_mask: self.trace_mask.load(Relaxed),

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 
 use zkfast_host::status::obstacles::Obstacle;
+use zkfast_tree::quota::NamespaceQuota;
 use zkfast_wire::{OpCode, ServerId, SessionId, Zxid};
 
 use super::counters::{BackupCounters, CoreCounters, PipelineCounters, STAGES};
@@ -103,7 +104,7 @@ pub struct StatusSnapshot {
     /// The bytes in `dataDir` and in `dataLogDir`: for `conf` and `dirs`.
     pub directory_bytes: (u64, u64),
     /// Quotas by the first component of their paths: for `mntr`.
-    pub quotas: Vec<QuotaStatus>,
+    pub quotas: BTreeMap<String, NamespaceQuota>,
     pub quorum: Option<QuorumStatus>,
     /// All connections: for `stat` and `cons`.
     pub connections: Vec<ConnectionStatus>,
@@ -149,16 +150,6 @@ pub struct CoreStatus {
     pub outstanding: u64,
     /// Packets received since the start.
     pub received: u64,
-}
-
-/// The totals of all quotas below one top-level node, in nodes and bytes.
-#[derive(Clone, Debug, Default)]
-pub struct QuotaStatus {
-    pub namespace: String,
-    /// The number of znodes and the bytes that are allowed.
-    pub limit: Option<(i64, i64)>,
-    /// The number of znodes and the bytes in use.
-    pub usage: Option<(i64, i64)>,
 }
 
 /// The configuration as `conf` shows it.

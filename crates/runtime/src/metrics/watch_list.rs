@@ -12,7 +12,7 @@ pub type WatchRow<'a> = (&'a str, SessionId);
 #[derive(Debug, Default)]
 pub struct WatchListing {
     pieces: Vec<WatchPiece>,
-    /// For `wchs`, in place of the pieces: one for each core.
+    /// The counts of each core. `wchs` collects these instead of the pieces.
     counts: Vec<WatchCounts>,
 }
 
@@ -51,7 +51,7 @@ impl WatchCounts {
 #[derive(Debug, Default)]
 pub struct WatchPiece {
     paths: String,
-    /// Each with the start and the end of its path in `paths`.
+    /// Each row is a session, and the start and the end of its path in `paths`.
     rows: Vec<(SessionId, u32, u32)>,
 }
 
@@ -92,8 +92,8 @@ impl WatchListing {
         self.counts.iter().map(|core| core.hashes().len()).sum()
     }
 
-    /// The sum of the cores' counts. A session is on one core.
-    fn counted(&self) -> WatchSummary {
+    /// The sum of the cores' counts, for `wchs`. No session counts twice, because it is on only one core.
+    pub fn summary(&self) -> WatchSummary {
         let mut hashes = self.counts.iter().map(WatchCounts::hashes).collect::<Vec<_>>().concat();
         hashes.sort_unstable();
         hashes.dedup();
@@ -121,22 +121,18 @@ impl WatchListing {
 
     /// The rows, unsorted. A watch that was set again during the collection may appear twice.
     pub fn rows(&self) -> WatchRows<'_> {
-        if !self.counts.is_empty() {
-            return WatchRows(Vec::new(), Some(self.counted()));
-        }
         let mut rows = Vec::with_capacity(self.sort_count());
         for piece in &self.pieces {
             let path = |start: u32, end: u32| &piece.paths[start as usize..end as usize];
             rows.extend(piece.rows.iter().map(|(session, start, end)| (path(*start, *end), *session)));
         }
-        WatchRows(rows, None)
+        WatchRows(rows)
     }
 }
 
-/// Data and persistent watches that are about to be printed, or only their counts. Apache leaves child
-/// watches out of its listings too (`DataTree.dumpWatches`).
-#[derive(Default)]
-pub struct WatchRows<'a>(Vec<WatchRow<'a>>, Option<WatchSummary>);
+/// Data and persistent watches that are about to be printed. Apache leaves child watches out of its listings
+/// too (`DataTree.dumpWatches`).
+pub struct WatchRows<'a>(Vec<WatchRow<'a>>);
 
 /// The counts that `wchs` reports.
 pub struct WatchSummary {
@@ -146,17 +142,6 @@ pub struct WatchSummary {
 }
 
 impl<'a> WatchRows<'a> {
-    /// The rows for a list of sessions, each with its watched paths.
-    pub fn of(watches: &'a [(SessionId, Vec<String>)]) -> Self {
-        Self(
-            watches
-                .iter()
-                .flat_map(|(session, paths)| paths.iter().map(|path| (&**path, *session)))
-                .collect(),
-            None,
-        )
-    }
-
     /// Bytes of the paths of all rows, with `row_bytes` more for each.
     pub fn text_bytes(&self, row_bytes: usize) -> usize {
         self.0.iter().map(|(path, _)| path.len() + row_bytes).sum()
@@ -174,17 +159,5 @@ impl<'a> WatchRows<'a> {
         self.0.sort_unstable_by_key(|(path, session)| (*session, *path));
         self.0.dedup();
         self.0.chunk_by(|one, other| one.1 == other.1)
-    }
-
-    pub fn summary(mut self) -> WatchSummary {
-        if let Some(counted) = self.1 {
-            return counted;
-        }
-        let paths = self.by_path().count();
-        let mut sessions = HashSet::new();
-        for (_, session) in &self.0 {
-            sessions.insert(*session);
-        }
-        WatchSummary { connections: sessions.len(), paths, watches: self.0.len() }
     }
 }

@@ -10,14 +10,16 @@ use super::{reply_address::ConnectionId, session_scan::OperatorTask};
 use crate::metrics::{
     four_letter::Word,
     mutex::locked,
-    snapshot::{ConnectionStatus, QuotaStatus, SessionsDump, StatusSnapshot},
+    snapshot::{ConnectionStatus, SessionsDump, StatusSnapshot},
     watch_list::WatchListing,
 };
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{
     Arc, Mutex,
     atomic::{AtomicIsize, AtomicUsize, Ordering},
 };
+use zkfast_tree::quota::NamespaceQuota;
 use zkfast_wire::Zxid;
 
 /// The collected lists, except the watches. A client core fills only `connections`.
@@ -28,7 +30,7 @@ pub struct Rows {
     /// The pipeline's recent digests of the tree.
     pub digests: Vec<(Zxid, i64)>,
     /// Quotas by the first component of their paths.
-    pub quotas: Vec<QuotaStatus>,
+    pub quotas: BTreeMap<String, NamespaceQuota>,
 }
 
 /// The recipient of the rows.
@@ -133,7 +135,7 @@ impl Gather {
     }
 
     /// Adds quota limits and usage for `mntr`, as seen by the core that received the command.
-    pub fn add_quotas(&self, quotas: Vec<QuotaStatus>) {
+    pub fn add_quotas(&self, quotas: BTreeMap<String, NamespaceQuota>) {
         locked(&self.rows).quotas = quotas;
     }
 

@@ -114,13 +114,13 @@ metrics! {
     /// always 0 in zkfast
     non_mtls_local_conn_count: gauge(0),
     /// znodes that quotas allow below a top-level znode
-    quota_count_limit_per_namespace: each(&status.quotas, |quota| Some((&quota.namespace, gauge(quota.limit?.0)))),
+    quota_count_limit_per_namespace: each(&status.quotas, |(key, quota)| Some((key, gauge(quota.limit?.0)))),
     /// bytes that quotas allow below a top-level znode
-    quota_bytes_limit_per_namespace: each(&status.quotas, |quota| Some((&quota.namespace, gauge(quota.limit?.1)))),
+    quota_bytes_limit_per_namespace: each(&status.quotas, |(key, quota)| Some((key, gauge(quota.limit?.1)))),
     /// znodes that quotas count below a top-level znode
-    quota_count_usage_per_namespace: each(&status.quotas, |quota| Some((&quota.namespace, gauge(quota.usage?.0)))),
+    quota_count_usage_per_namespace: each(&status.quotas, |(key, quota)| Some((key, gauge(quota.usage?.0)))),
     /// bytes that quotas count below a top-level znode
-    quota_bytes_usage_per_namespace: each(&status.quotas, |quota| Some((&quota.namespace, gauge(quota.usage?.1)))),
+    quota_bytes_usage_per_namespace: each(&status.quotas, |(key, quota)| Some((key, gauge(quota.usage?.1)))),
     /// writes refused by a hard quota below a top-level znode
     quota_exceeded_error_per_namespace: each(&totals.quota_refusals, |(key, count)| Some((key, counter(*count)))),
     /// 1: this server's data is damaged, or differs from that of other members

@@ -6,6 +6,7 @@ use crate::metrics::{
     CoreCounters, DiskFault, MetricsRegistry, PipelineCounters,
     four_letter::operation_name,
     snapshot::{ConfStatus, Mode, QuorumStatus, SessionStatus, SessionsDump, Totals},
+    watch_list::WatchPiece,
 };
 use crate::output::prometheus;
 use zkfast_config::{Config, JavaFlags};
@@ -81,8 +82,15 @@ fn status() -> StatusSnapshot {
 }
 
 fn render(word: Word, status: &StatusSnapshot, whitelist: &Whitelist) -> String {
-    let watches = [(SESSION, vec!["/a".to_owned(), "/nope".to_owned()])];
-    super::render(word, status, WatchRows::of(&watches), whitelist)
+    let (mut watches, mut piece) = (WatchListing::default(), WatchPiece::default());
+    for path in ["/a", "/nope"] {
+        match word {
+            Word::Wchs => watches.counts(1).add(path, [SESSION].into_iter()),
+            _ => piece.push(path, [SESSION].into_iter()),
+        }
+    }
+    watches.push(piece);
+    super::render(word, status, &watches, whitelist)
 }
 
 fn check(word: Word, expected: &str) {
