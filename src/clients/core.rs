@@ -10,7 +10,11 @@ use super::{
     commands::{four_letter::CommandRunner, listings::Listings, operator},
     connection::{Connection, Connections, LoginStage, Phase, close::Disconnect},
     context::{
-        CoreContext, cached_clock::CachedClock, intake, mode::ServingMode, reporting::request_log::RequestLog,
+        CoreContext,
+        cached_clock::CachedClock,
+        intake,
+        mode::ServingMode,
+        reporting::{audit::AuditNotes, log_throttle::LogThrottle},
     },
     flow::{gate, load::Load, scheduler::Scheduler},
     lanes::{downlink::Downlink, liveness::Liveness, uplink::Uplink},
@@ -48,7 +52,10 @@ pub struct Core {
     pub(super) scheduler: Scheduler,
     pub(super) watches: WatchRegistry,
     pub(super) replies: ReplyWriter,
-    pub(super) request_log: RequestLog,
+    /// `None` without an audit log.
+    pub(super) audit: Option<AuditNotes>,
+    /// Limits the warnings about slow requests.
+    pub(super) slow_warnings: LogThrottle,
     /// `None` unless clients log in with Kerberos, and the core runs in its event loop.
     pub(super) kerberos: Option<KerberosWorker>,
     pub(super) listings: Listings,
@@ -100,7 +107,8 @@ impl Core {
                 config.protection.client_limits.watches,
             ),
             replies: ReplyWriter::new(Arc::clone(&counters), config.buffers.output_bytes),
-            request_log: RequestLog::new(config.reporting.audit.clone()),
+            audit: config.reporting.audit.clone().map(AuditNotes::new),
+            slow_warnings: LogThrottle::default(),
             kerberos: None,
             listings: Listings::default(),
             measured: Charge::default(),
@@ -244,7 +252,7 @@ impl Core {
         self.load.forget_input(&mut connection.hold);
         self.scheduler.forget(id, &mut connection.hold);
         let now_ms = self.context.clock.now_ms();
-        if let Some(audit) = &mut self.request_log.audit {
+        if let Some(audit) = &mut self.audit {
             audit.closed(id, now_ms);
         }
         if self.watches.close(&self.reader, id) {
@@ -486,7 +494,7 @@ impl Core {
         sweep::close_idle(&self.context, &mut self.connections, &mut self.replies, idle_from_ms);
         let CoreContext { shared, config, memory, counters, .. } = &self.context;
         counters.readiness.report(shared.refusal_reason(config.connection_limits, memory.is_crowded()));
-        if let Some(audit) = &mut self.request_log.audit {
+        if let Some(audit) = &mut self.audit {
             audit.sweep(now_ms);
         }
         self.uplink.flush_overflow();

@@ -32,4 +32,7 @@ pub(crate) use net::accept::{AcceptThread, ClientPort};
 pub use net::inbox::ClientInbox;
 pub(crate) use net::listener::ClientAcceptor;
 pub use net::turn::ClientCore;
-pub(crate) use {context::reporting::session_log::SessionLog, session::auth::reveals_secret};
+pub(crate) use {
+    context::reporting::session_log::SessionLog,
+    session::auth::{digest_identities, reveals_secret},
+};

@@ -2,7 +2,7 @@
 
 use crate::{
     admin::{Admin, AdminSetup, BackupOptions, Identify, MetricsTls, Offer, random_secret, start},
-    clients::ClientInbox,
+    clients::{ClientInbox, digest_identities},
     metrics::{MetricsRegistry, four_letter::Word},
     runtime::{
         audit::AuditSender, handover::HandoverRequests, inquiry::Inquiry, lanes::Doorbell, reloads::Reloads,
@@ -16,9 +16,7 @@ use std::{
     sync::Arc,
 };
 use subtle::ConstantTimeEq;
-use zkfast_config::{
-    Config, HttpAddress, admin::Https, digest::digest_identity, tls::ClientAuth, zoo_cfg::is_any,
-};
+use zkfast_config::{Config, HttpAddress, admin::Https, tls::ClientAuth, zoo_cfg::is_any};
 use zkfast_host::{
     admin::local_login::{self, LocalLogin},
     launch::address,
@@ -181,12 +179,7 @@ fn identify(cfg: &Config, login: Option<LocalLogin>) -> Identify {
     let super_subject = cfg.tls.super_user.clone();
     Box::new(move |scheme, data, caller| match (scheme, data) {
         ("digest", Some(credentials)) if protection.digest_enabled => {
-            let id = digest_identity(credentials, protection.digest_algorithm);
-            let extra = super_digest
-                .iter()
-                .any(|own| own.as_bytes().ct_eq(id.as_bytes()).into())
-                .then_some(Id::new("super", ""));
-            Some(extra.into_iter().chain([Id { scheme: "digest".into(), id: id.into() }]).collect())
+            Some(digest_identities(credentials, protection.digest_algorithm, super_digest.as_deref()))
         }
         (local_login::SCHEME, Some(password)) => {
             bool::from(login.as_ref()?.password.as_bytes().ct_eq(password)).then(local_login::identities)

@@ -343,14 +343,13 @@ impl Cores {
         let may_move = options.ensemble.is_some() && cfg.member.reconfig_enabled;
         // Before any thread is pinned, so that the acceptor may run on any CPU.
         let acceptor = AcceptThread::open(
-            ports.current(),
+            Arc::clone(&ports),
             authentication.credentials,
             if may_move { &mut [] } else { &mut clients.cores },
             inboxes.clone(),
             client_acceptor,
         )
         .map_err(StartError::descriptors)?
-        .map(|acceptor| acceptor.following(Arc::clone(&ports)))
         .map(|acceptor| std::thread::Builder::new().name("accept".to_owned()).spawn(move || acceptor.run()))
         .transpose()
         .map_err(StartError::thread)?;

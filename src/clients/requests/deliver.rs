@@ -98,7 +98,7 @@ impl Core {
 
     /// Writes are audited in the order of the lane, even if their replies wait in the backlog.
     fn audit_delivery(&mut self, delivery: &Delivery) {
-        let Some(audit) = &mut self.request_log.audit else { return };
+        let Some(audit) = &mut self.audit else { return };
         match delivery {
             Delivery::Failed { reply_to, code } => audit.answered(*reply_to, &Answer::Error(*code), None),
             Delivery::LocalClosed { reply_to, .. } => audit.answered(*reply_to, &Answer::SessionClosed, None),
@@ -108,7 +108,7 @@ impl Core {
 
     /// As [`Self::audit_delivery`], for a transaction.
     fn audit_step(&mut self, step: &Step) {
-        if let Some(audit) = &mut self.request_log.audit
+        if let Some(audit) = &mut self.audit
             && let Some((reply_to, answer)) = &step.answer
             && reply_to.connection.core == self.connections.core
         {
@@ -498,7 +498,7 @@ impl Core {
             slow::count_stages(&self.context, read_at_ns, step);
         }
         if latency_ns >= self.context.config.reporting.slow_request_ns {
-            slow::log_write(&self.context, &mut self.request_log, connection, op, latency_ns, step);
+            slow::log_write(&self.context, &mut self.slow_warnings, connection, op, latency_ns, step);
         }
         if matches!(answer, Answer::SessionClosed) {
             // Requests after closeSession are neither executed nor answered (C26). The pipeline rejects such writes itself

@@ -80,7 +80,7 @@ impl Core {
             return Ok(());
         }
         if connection.hold.is_retried() {
-            slow::log_input_wait(&self.context, &mut self.request_log, connection, op, body);
+            slow::log_input_wait(&self.context, &mut self.slow_warnings, connection, op, body);
             if self.is_overdue(connection) && op.is_some_and(may_be_throttled) {
                 self.context.counters.throttled.increment();
                 return self.answer_in_order(connection, header.xid, WaitsFor::Throttled);
@@ -204,7 +204,7 @@ impl Core {
         if self.context.clock.now_ns() >= connection.next_record_ns && op != OpCode::CloseSession {
             self.context.record_writer(connection, self.reader.view());
         }
-        if let Some(audit) = &mut self.request_log.audit {
+        if let Some(audit) = &mut self.audit {
             audit.note(connection, xid, op, &body);
         }
         self.uplink.send(Submission::Write(Write {

@@ -204,7 +204,7 @@ impl Core {
         let latency_ns = self.context.note_answer(connection, self.reader.view(), op, xid, read_at_ns);
         self.context.counters.latencies.record(op, latency_ns);
         if latency_ns >= self.context.config.reporting.slow_request_ns {
-            slow::log_read(&self.context, &mut self.request_log, connection, op, latency_ns, body);
+            slow::log_read(&self.context, &mut self.slow_warnings, connection, op, latency_ns, body);
         }
         Ok(())
     }

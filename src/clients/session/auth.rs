@@ -26,6 +26,18 @@ pub(crate) fn reveals_secret(id: &Id<'_>, algorithm: DigestAlgorithm) -> bool {
     id.scheme == "digest" && digest_identity(user_name(id).as_bytes(), algorithm) == id.id
 }
 
+/// The identities that digest credentials prove, including `super` if their digest is `super_digest`.
+pub(crate) fn digest_identities(
+    credentials: &[u8],
+    algorithm: DigestAlgorithm,
+    super_digest: Option<&str>,
+) -> Vec<Id<'static>> {
+    let id = digest_identity(credentials, algorithm);
+    let is_super = super_digest.is_some_and(|digest| digest.as_bytes().ct_eq(id.as_bytes()).into());
+    let own = Id { scheme: Cow::Borrowed("digest"), id: Cow::Owned(id) };
+    is_super.then_some(Id::new("super", "")).into_iter().chain([own]).collect()
+}
+
 /// The identities of a client whose certificate has this subject (A9), including `super` for the super user
 /// (A7).
 pub(crate) fn x509_identities(subject: String, access: &AccessRules) -> Vec<Id<'static>> {
@@ -74,13 +86,8 @@ impl ClientAuthenticator<'_> {
         let config = &self.context.config;
         let new_ids = match (&*request.scheme, request.auth) {
             ("digest", Some(credentials)) if config.protection.digest_enabled => {
-                let id = digest_identity(credentials, config.protection.digest_algorithm);
-                let is_super =
-                    config.access.super_digest.iter().any(|own| own.as_bytes().ct_eq(id.as_bytes()).into());
-                let own = Id { scheme: Cow::Borrowed("digest"), id: Cow::Owned(id) };
-                // A6: a client that knows the password after `superDigest` may do everything.
-                let super_id = is_super.then_some(Id::new("super", ""));
-                Some(super_id.into_iter().chain([own]).collect::<Vec<_>>())
+                let super_digest = config.access.super_digest.as_deref();
+                Some(digest_identities(credentials, config.protection.digest_algorithm, super_digest))
             }
             // Every connection has the identity of its address already.
             ("ip", _) => Some(Vec::new()),

@@ -2,7 +2,6 @@
 
 pub(in crate::clients) mod audit;
 pub(in crate::clients) mod log_throttle;
-pub(in crate::clients) mod request_log;
 pub(in crate::clients) mod session_log;
 pub(in crate::clients) mod slow;
 pub(in crate::clients) mod traffic;

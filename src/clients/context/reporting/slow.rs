@@ -2,7 +2,7 @@
 //!
 //! A fast request costs one comparison. Each core logs at most one line per second, but counts every slow request.
 
-use super::request_log::RequestLog;
+use super::log_throttle::LogThrottle;
 use crate::{
     clients::{connection::Connection, context::CoreContext, flow::wait::Wait},
     metrics::counters::STAGES,
@@ -44,7 +44,7 @@ pub(crate) fn count_stages(context: &CoreContext, read_at_ns: u64, step: Option<
 #[cold]
 pub(crate) fn log_write(
     context: &CoreContext,
-    request_log: &mut RequestLog,
+    throttle: &mut LogThrottle,
     connection: &Connection,
     op: OpCode,
     latency_ns: u64,
@@ -57,14 +57,14 @@ pub(crate) fn log_write(
         }),
         None => "it waited for an earlier request of its session".to_owned(),
     };
-    log_slow(context, request_log, connection, op, &path.unwrap_or_default(), latency_ns, &explanation);
+    log_slow(context, throttle, connection, op, &path.unwrap_or_default(), latency_ns, &explanation);
 }
 
 /// Logs a slow read.
 #[cold]
 pub(crate) fn log_read(
     context: &CoreContext,
-    request_log: &mut RequestLog,
+    throttle: &mut LogThrottle,
     connection: &Connection,
     op: OpCode,
     latency_ns: u64,
@@ -73,14 +73,14 @@ pub(crate) fn log_read(
     let reason = connection.hold.main_reason();
     let cause = reason.map_or("an earlier write or sync of its session, or for this core", Wait::text);
     let explanation = format!("it waited for {cause}");
-    log_slow(context, request_log, connection, op, &path_text_of(body), latency_ns, &explanation);
+    log_slow(context, throttle, connection, op, &path_text_of(body), latency_ns, &explanation);
 }
 
 /// Logs a request if it has waited long in its connection's input. That time is no part of its latency.
 #[inline(never)]
 pub(crate) fn log_input_wait(
     context: &CoreContext,
-    request_log: &mut RequestLog,
+    throttle: &mut LogThrottle,
     connection: &Connection,
     op: Option<OpCode>,
     body: &[u8],
@@ -90,7 +90,7 @@ pub(crate) fn log_input_wait(
         // ClickHouse Keeper's operations have no `OpCode` of their own.
         let op = op.unwrap_or(OpCode::Multi);
         let explanation = format!("before it could start, it waited for {}", reason.text());
-        log_slow(context, request_log, connection, op, &path_text_of(body), waited_ns, &explanation);
+        log_slow(context, throttle, connection, op, &path_text_of(body), waited_ns, &explanation);
     }
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn path_text_of(body: &[u8]) -> String {
 
 fn log_slow(
     context: &CoreContext,
-    request_log: &mut RequestLog,
+    throttle: &mut LogThrottle,
     connection: &Connection,
     op: OpCode,
     path: &str,
@@ -115,7 +115,7 @@ fn log_slow(
     explanation: &str,
 ) {
     context.counters.slow_requests.increment();
-    let Some(suppressed) = request_log.slow.allow(context.clock.now_ms()) else { return };
+    let Some(suppressed) = throttle.allow(context.clock.now_ms()) else { return };
     let others = if suppressed > 0 {
         format!(" ({suppressed} others were as slow since the last such line)")
     } else {

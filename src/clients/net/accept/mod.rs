@@ -114,8 +114,8 @@ impl PendingHandshakes {
 #[derive(Debug)]
 pub(crate) struct AcceptThread {
     ports: Vec<ClientPort>,
-    /// The source of new `ports`, if a reconfig may move the client port.
-    movable: Option<Arc<MovablePorts>>,
+    /// The source of new `ports`, after a reconfig has moved the client port.
+    movable: Arc<MovablePorts>,
     pending: Option<PendingHandshakes>,
     senders: Vec<InboxSender>,
     acceptor: ClientAcceptor,
@@ -129,12 +129,13 @@ impl AcceptThread {
     /// # Errors
     /// If a listener cannot be made non-blocking, or the system has no thread or file descriptor left.
     pub(crate) fn open(
-        ports: Vec<ClientPort>,
+        movable: Arc<MovablePorts>,
         credentials: Option<Credentials>,
         cores: &mut [ClientCore],
         inboxes: Vec<(ClientInbox, Doorbell)>,
         acceptor: ClientAcceptor,
     ) -> io::Result<Option<Self>> {
+        let ports = movable.current();
         for port in &ports {
             ports::prepare(&port.listener)?;
         }
@@ -147,12 +148,7 @@ impl AcceptThread {
         let sender =
             |(inbox, doorbell)| InboxSender { inbox, doorbell, given: 0, taken: 0, taken_since_ms: 0 };
         let senders = inboxes.into_iter().map(sender).collect();
-        Ok(Some(Self { ports, movable: None, pending, senders, acceptor, failures: LogThrottle::default() }))
-    }
-
-    /// Makes the thread switch to the current listeners of `ports` whenever its own are shut down.
-    pub(crate) fn following(self, ports: Arc<MovablePorts>) -> Self {
-        Self { movable: Some(ports), ..self }
+        Ok(Some(Self { ports, movable, pending, senders, acceptor, failures: LogThrottle::default() }))
     }
 
     /// Accepts connections until the listeners are shut down.
@@ -184,7 +180,7 @@ impl AcceptThread {
         if ports::are_open(&self.ports) {
             return true;
         }
-        let Some(moved) = self.movable.as_ref().and_then(|ports| ports.open()) else { return false };
+        let Some(moved) = self.movable.open() else { return false };
         self.ports = moved;
         true
     }
@@ -341,7 +337,7 @@ mod tests {
             let inboxes: Vec<ClientInbox> = (0..cores).map(|_| ClientInbox::default()).collect();
             let (bells, ends): (Vec<_>, Vec<_>) = (0..cores).map(|_| doorbell().expect("a bell")).unzip();
             let thread = AcceptThread::open(
-                vec![ClientPort { listener: Arc::new(listener), opening: None }],
+                Arc::new(MovablePorts::new(vec![ClientPort { listener: Arc::new(listener), opening: None }])),
                 None,
                 &mut [],
                 inboxes.iter().cloned().zip(bells).collect(),
