@@ -1,50 +1,33 @@
 //! Opens the HTTP ports of the AdminServer and the metrics, and connects them to the cores.
 
 use crate::{
-    admin::{Admin, AdminSetup, BackupOptions, Identify, MetricsTls, Offer, random_secret, start},
+    admin::{Admin, AdminSetup, HttpSecurity, Identify, MetricsTls, Offer, random_secret, start},
     clients::{ClientInbox, digest_identities},
-    metrics::{MetricsRegistry, four_letter::Word},
-    runtime::{
-        audit::AuditSender, handover::HandoverRequests, inquiry::Inquiry, lanes::Doorbell, reloads::Reloads,
-    },
+    metrics::MetricsRegistry,
+    runtime::{inquiry::Inquiry, lanes::Doorbell},
 };
 use std::{
     env,
     io::{self, IsTerminal, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener},
-    path,
     sync::Arc,
 };
 use subtle::ConstantTimeEq;
-use zkfast_config::{Config, HttpAddress, admin::Https, tls::ClientAuth, zoo_cfg::is_any};
+use zkfast_config::{Config, HttpAddress, admin::Https};
 use zkfast_host::{
     admin::local_login::{self, LocalLogin},
     launch::address,
 };
-use zkfast_storage::DataDirs;
 use zkfast_tls::{Credentials, admin::credentials};
 use zkfast_wire::Id;
 
 /// Set in the environment of a server that restarts after the command `restore`.
 pub(super) const RESTORED: &str = "ZKFAST_RESTORED";
 
-/// The parts of a running server that the AdminServer uses.
-pub(super) struct ServerParts {
-    pub(super) registry: Arc<MetricsRegistry>,
-    pub(super) cores: Vec<(ClientInbox, Doorbell)>,
-    pub(super) client_addresses: Box<dyn Fn() -> [Option<SocketAddr>; 2] + Send + Sync>,
-    pub(super) reloads: Reloads,
-    pub(super) backup: BackupOptions,
-    pub(super) audit: Option<AuditSender>,
-    pub(super) handover: Option<Arc<HandoverRequests>>,
-    pub(super) is_restored: bool,
-    /// Whether the process belongs to another program, whose terminal is not ours.
-    pub(super) is_embedded: bool,
-}
-
 /// Starts the configured HTTP listeners. A failure is logged, and does not affect ZooKeeper clients.
-pub(super) fn serve_http(cfg: &Config, dirs: &DataDirs, parts: ServerParts) -> Option<Admin> {
-    let ServerParts { registry, cores, reloads, .. } = parts;
+/// `is_embedded` means that the process and its terminal belong to another program.
+pub(super) fn serve_http(cfg: &Config, setup: AdminSetup, is_embedded: bool) -> Option<Admin> {
+    let registry = &setup.registry;
     // If TLS cannot be set up, the port stays closed. It never falls back to plain text.
     let (server, (credentials, quorum_trust)) = match credentials(cfg) {
         Ok(credentials) => (&cfg.admin.server, credentials),
@@ -55,55 +38,26 @@ pub(super) fn serve_http(cfg: &Config, dirs: &DataDirs, parts: ServerParts) -> O
             (&None, (None, None))
         }
     };
-    super::expiry::report(&registry, "admin", credentials.as_ref());
+    super::expiry::report(registry, "admin", credentials.as_ref());
     LocalLogin::remove(&cfg.data_dir);
-    let (admin, login) = server.as_ref().and_then(|wanted| open_admin_server(cfg, &registry, wanted)).unzip();
+    let (admin, login) = server.as_ref().and_then(|wanted| open_admin_server(cfg, registry, wanted)).unzip();
     let login = login.flatten();
     // The password goes only to a user's terminal. In a container, which sets this variable, that is the log.
-    let is_private = !parts.is_embedded && env::var_os("ZKFAST_DEFAULT_FLAGS").is_none();
+    let is_private = !is_embedded && env::var_os("ZKFAST_DEFAULT_FLAGS").is_none();
     if let Some(login) = login.as_ref().filter(|_| is_private && io::stderr().is_terminal()) {
         let _ = writeln!(io::stderr(), "{}", login.console_line());
     }
     let metrics = cfg.admin.metrics.as_ref();
     let metrics =
         metrics.and_then(|wanted| open_metrics(cfg, wanted, "metricsProvider.httpPort", Https::Off));
-    let (secure_metrics, metrics_tls) = open_secure_metrics(cfg, &registry).unzip();
+    let (secure_metrics, metrics_tls) = open_secure_metrics(cfg, registry).unzip();
     let mut ports = Vec::from_iter(admin.map(|listener| (listener, Offer::Everything)));
     ports.extend(metrics.into_iter().chain(secure_metrics).map(|listener| (listener, Offer::Metrics)));
     if ports.is_empty() {
         return None;
     }
-    let first_whitelist = cfg.whitelist.clone();
-    let is_whitelisted = move |word: Word| {
-        reloads.last().as_ref().map_or(&first_whitelist, |live| &live.whitelist).allows(word.text())
-    };
-    let setup = AdminSetup {
-        registry,
-        client_cores: cores.len(),
-        inquire: Box::new(move |inquiry| inquire(&cores, inquiry)),
-        dirs: dirs.clone(),
-        configuration: cfg.reading.shown(),
-        identify: identify(cfg, login),
-        credentials,
-        enforced_schemes: cfg.protection.enforced_schemes.clone(),
-        skip_acl: cfg.access.skip_acl,
-        backup: parts.backup,
-        ignores_subjects: cfg.tls.keys.trust_store.is_some() && !cfg.admin.accepts_clients,
-        quorum_trust,
-        metrics_tls,
-        own_hosts: own_hosts(cfg),
-        member: cfg.is_distributed().then(|| cfg.clone()),
-        frame_bytes_limit: cfg.limits.frame_bytes,
-        client_hosts: [&cfg.listen.host, &cfg.tls.host].map(|host| host.clone().filter(|host| !is_any(host))),
-        client_addresses: parts.client_addresses,
-        clients_need_certificate: cfg.tls.keys.client_auth == ClientAuth::Need,
-        is_whitelisted: Box::new(is_whitelisted),
-        data_dir: path::absolute(&cfg.data_dir).unwrap_or_default(),
-        audit: parts.audit,
-        handover: parts.handover,
-        is_restored: parts.is_restored,
-    };
-    start(ports, &cfg.admin, setup)
+    let (identify, own_hosts) = (identify(cfg, login), own_hosts(cfg));
+    start(ports, cfg, setup, HttpSecurity { identify, credentials, quorum_trust, metrics_tls, own_hosts })
         .inspect_err(|error| log::error!("cannot start the HTTP listener: {error}. ZooKeeper clients are not affected; fix the cause and restart"))
         .ok()
 }
@@ -195,7 +149,7 @@ fn identify(cfg: &Config, login: Option<LocalLogin>) -> Identify {
 }
 
 /// Sends the request to the first client core that accepts it. Returns false if none does.
-fn inquire(cores: &[(ClientInbox, Doorbell)], inquiry: &Inquiry) -> bool {
+pub(super) fn inquire(cores: &[(ClientInbox, Doorbell)], inquiry: &Inquiry) -> bool {
     let accepting_core = cores.iter().find(|(inbox, _)| inbox.inquire(inquiry));
     accepting_core.inspect(|(_, doorbell)| doorbell.ring()).is_some()
 }

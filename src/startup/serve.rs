@@ -19,7 +19,7 @@ use super::{
     systemd::Readiness,
 };
 use crate::{
-    admin::{Admin, BackupOptions, audit::AuditLog, purge},
+    admin::{Admin, AdminSetup, audit::AuditLog, purge},
     clients::{
         AcceptThread, ClientAcceptor, ClientInbox, ClientPort, CoreConfig, MovablePorts, SessionLog,
         SharedCoreState, reveals_secret,
@@ -48,7 +48,7 @@ use zkfast_host::{
     check,
     launch::{detached, directories, lost_data, options::ServeOptions},
 };
-use zkfast_storage::{DataDirs, lock::DirectoryLock, purge::PurgeMark, snapshot::SnapshotOptions};
+use zkfast_storage::{DataDirs, lock::DirectoryLock, purge::PurgeMark};
 use zkfast_tls::{Credentials, quorum::security::LinkSecurity};
 
 /// The next step after a server has stopped.
@@ -153,27 +153,22 @@ impl RunningServer {
             signals,
         )?;
 
-        let backup = BackupOptions {
-            snapshot: SnapshotOptions { is_paced: true, ..directories::snapshot_options(&cfg.storage) },
-            tree: directories::tree_config(cfg, options.ensemble.is_some()),
-            is_member: options.ensemble.is_some(),
-            // The send fails only when the server is stopping anyway.
-            begin_anew: Box::new(move |stopped| drop(stopper.send(StopCause::Restored(stopped)))),
-        };
-        let ports = Arc::clone(&cores.ports);
+        let (ports, inboxes) = (Arc::clone(&cores.ports), cores.inboxes.clone());
         let bound = move |is_secure| client_ports::bound_address(&ports.current(), is_secure);
-        let parts = admin::ServerParts {
+        let setup = AdminSetup {
             registry: Arc::clone(&cores.shared.registry),
-            cores: cores.inboxes.clone(),
+            client_cores: inboxes.len(),
+            inquire: Box::new(move |inquiry| admin::inquire(&inboxes, inquiry)),
+            dirs: dirs.clone(),
             client_addresses: Box::new(move || [false, true].map(&bound)),
             reloads: cores.shared.reloads.clone(),
-            backup,
+            // The send fails only when the server is stopping anyway.
+            restart: Box::new(move |stopped| drop(stopper.send(StopCause::Restored(stopped)))),
             audit: audit_sender,
             handover: options.ensemble.is_some().then(|| Arc::clone(&cores.handover)),
             is_restored,
-            is_embedded: signals.is_none(),
         };
-        let admin = admin::serve_http(cfg, &dirs, parts);
+        let admin = admin::serve_http(cfg, setup, signals.is_none());
         let mut state = Reloader {
             started: cfg.clone(),
             current: cfg.clone(),
@@ -308,25 +303,22 @@ impl Cores {
         disk_space::report(&registry, dirs);
         let clock = Clock::start();
         let lease = Arc::new(Lease::new(cfg.sessions.timeout_ms_min));
-        let stage_times = (cfg.reports.slow_request_ms > 0).then(Arc::default);
         let throttle = cfg.protection.connection_throttle.clone();
-        let shared = Arc::new(SharedCoreState::new(Arc::clone(&registry), throttle, Arc::clone(&lease)));
+        let shared = Arc::new(SharedCoreState::new(Arc::clone(&registry), throttle, lease));
         let mut core_config = CoreConfig::new(cfg, count, wiring::busy_polls(options), clock);
         core_config.access.logins = authentication.logins;
         let algorithm = cfg.protection.digest_algorithm;
         let session_log = SessionLog::start(&cfg.data_dir, move |id| reveals_secret(id, algorithm))
             .map_err(StartError::thread)?;
         core_config.reporting.sessions = Some(session_log.recorder.clone());
-        core_config.reporting.audit = audit.clone();
-        core_config.reporting.stage_times = stage_times.clone();
-        let handovers = Arc::default();
-        let wiring =
-            Wiring { options, dirs, shared, handovers, ports, clock, lease, stage_times, audit, bell };
-        let mut clients = wiring.client_cores(&core_config, &mut data.tree, &mut bell_end)?;
+        core_config.reporting.audit = audit;
+        core_config.reporting.stage_times = (cfg.reports.slow_request_ms > 0).then(Arc::default);
+        let wiring = Wiring { options, dirs, core_config, shared, handovers: Arc::default(), ports, bell };
+        let mut clients = wiring.client_cores(&mut data.tree, &mut bell_end)?;
         let (on_listening, listening) = mpsc::channel();
         let security = authentication.between_servers;
         let pipeline = wiring.pipeline(data, clients.lanes, security, bell_end.as_ref(), on_listening)?;
-        let Wiring { shared, handovers: handover, ports, bell, .. } = wiring;
+        let Wiring { core_config, shared, handovers: handover, ports, bell, .. } = wiring;
         if let Some(signals) = signals {
             signals.set_state_page(StatePage {
                 registry: Arc::clone(&registry),

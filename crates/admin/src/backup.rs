@@ -37,28 +37,18 @@ use std::{
 };
 use tokio::sync::{Mutex, mpsc, oneshot};
 use zkfast_config::AdminKeys;
-use zkfast_host::admin::local_login;
+use zkfast_host::{
+    admin::local_login,
+    launch::directories::{snapshot_options, tree_config},
+};
 use zkfast_storage::{
     data_dirs::create_anew,
     snapshot::{self, Export, SnapshotOptions},
 };
-use zkfast_tree::TreeConfig;
 use zkfast_wire::{SessionId, Zxid};
 
 /// Requests a restart of the process. The closure is called when the server has stopped serving clients.
-pub type BeginAnew = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
-
-/// The options for taking and restoring snapshots.
-pub struct BackupOptions {
-    /// How snapshots are written.
-    pub snapshot: SnapshotOptions,
-    /// The configuration of this server's tree.
-    pub tree: TreeConfig,
-    /// Whether this server is a member of an ensemble.
-    pub is_member: bool,
-    /// Restarts the process after a restore.
-    pub begin_anew: BeginAnew,
-}
+pub type RestartServer = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 
 /// The rate limits of snapshots and restores. At most one of each runs at a time.
 #[derive(Debug)]
@@ -198,7 +188,7 @@ pub(crate) async fn snapshot(call: HttpCall<'_>) -> HandlerResult {
     let HttpCall { service, query, .. } = call;
     let streaming = query.get("streaming").is_none_or(|text| text.eq_ignore_ascii_case("true"));
     let job = Job::admit(call, Audited::Snapshot, None).await?;
-    if !service.keys.may_snapshot {
+    if !service.cfg.admin.may_snapshot {
         return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled is false"));
     }
     let (limits, now) = (&service.backup_limits, Instant::now());
@@ -234,7 +224,8 @@ async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
         unreachable!("a snapshot was asked for")
     };
     snapshot.make_optional();
-    let (dirs, options) = (service.setup.dirs.clone(), service.setup.backup.snapshot);
+    let dirs = service.setup.dirs.clone();
+    let options = SnapshotOptions { is_paced: true, ..snapshot_options(&service.cfg.storage) };
     let writing = tokio::task::spawn_blocking(move || {
         let written = snapshot::write(snapshot, &dirs, options, None).map_err(|error| error.to_string())?;
         let export = Export::open(&written).map_err(|error| error.to_string())?;
@@ -263,10 +254,10 @@ pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> HandlerResult
     const NAME: &str = "restore";
     let service = call.service;
     let job = Job::admit(call, Audited::Restore, None).await?;
-    if !service.keys.may_restore {
+    if !service.cfg.admin.may_restore {
         return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, "admin.restore.enabled is false"));
     }
-    if service.setup.backup.is_member {
+    if service.cfg.is_distributed() {
         let words = "this server is a member of an ensemble, whose others would have another history; \
                      zkfast restore makes the data directories of an ensemble";
         return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, words));
@@ -303,7 +294,7 @@ pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> HandlerResult
             restored.last
         );
         job.audit(AuditResult::Success);
-        if let Err(why) = stop_serving(&service.setup.backup.begin_anew).await {
+        if let Err(why) = stop_serving(&service.setup.restart).await {
             let error = format!("{why}; it has the restored state when it starts again");
             log::warn!("The restore needs a restart: {error}.");
             return Err(json_error(NAME, (StatusCode::INTERNAL_SERVER_ERROR, error)).into());
@@ -325,9 +316,8 @@ async fn install(service: &Service, body: Incoming) -> Result<Restored, String> 
     let status = service.status(Word::Srvr).await?;
     let (last, memory) = (status.last_zxid, service.setup.registry.memory_facts());
     let (limit_bytes, taken_bytes) = (memory.pipeline.limit.get(), memory.taken_bytes());
-    let (dirs, backup) = (service.setup.dirs.clone(), &service.setup.backup);
-    let (tree, options) = (backup.tree.clone(), backup.snapshot);
-    let options = SnapshotOptions { is_paced: false, ..options };
+    let (dirs, tree) = (service.setup.dirs.clone(), tree_config(&service.cfg, false));
+    let options = SnapshotOptions { is_paced: false, ..snapshot_options(&service.cfg.storage) };
     let restoring = move || {
         // Capture the whole `Upload`, so that the file is removed when this closure ends.
         let upload = upload;
@@ -342,9 +332,9 @@ async fn install(service: &Service, body: Incoming) -> Result<Restored, String> 
 
 /// Requests the restart, and waits until the server has stopped serving. Writes until then belong to the old
 /// state and are discarded with it, so the restore must not be reported as complete earlier.
-async fn stop_serving(begin_anew: &BeginAnew) -> Result<(), String> {
+async fn stop_serving(restart: &RestartServer) -> Result<(), String> {
     let (sender, stopped) = oneshot::channel();
-    begin_anew(Box::new(move || {
+    restart(Box::new(move || {
         let _ = sender.send(());
     }));
     match tokio::time::timeout(STOP_TIMEOUT, stopped).await {

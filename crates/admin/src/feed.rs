@@ -115,7 +115,7 @@ pub(crate) async fn answer(call: HttpCall<'_>, path: &str) -> HandlerResult {
         Err(refusal) if refusal.status() == StatusCode::OK => return Err(unavailable(commands::NOT_SERVING)),
         admitted => admitted?,
     };
-    if !service.keys.may_snapshot {
+    if !service.cfg.admin.may_snapshot {
         return Err(job.fail(StatusCode::NOT_IMPLEMENTED, "admin.snapshot.enabled is false"));
     }
     if path == SNAPSHOT_PATH {
@@ -177,7 +177,7 @@ async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> Ha
                 return;
             }
         }
-        // Older tools send no confirmation, so the end of the download is all that is known of their backups.
+        // A caller such as curl sends no confirmation, so its complete download counts as a backup.
         if !caller_confirms {
             registry.note_backup();
         }

@@ -12,6 +12,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::Arc,
 };
+use zkfast_config::tls::ClientAuth;
 use zkfast_host::admin::local_login;
 use zkfast_tree::acl;
 use zkfast_wire::{Acl, Id, Perms};
@@ -76,7 +77,7 @@ impl HttpCall<'_> {
     /// The caller's identities. As for a client, these are its logins, its address and its certificate.
     /// Fails if the caller has sent logins and none is valid.
     pub(crate) fn identities(self) -> Result<Vec<Id<'static>>, Denial> {
-        let identify = |scheme, data| (self.service.setup.identify)(scheme, data, self.caller);
+        let identify = |scheme, data| (self.service.security.identify)(scheme, data, self.caller);
         let logins = self.headers.get_all(AUTHORIZATION).into_iter().filter_map(|value| {
             let mut words = str::from_utf8(value.as_bytes()).ok()?.splitn(2, ' ');
             let (scheme, data) = (words.next()?, words.next());
@@ -108,7 +109,7 @@ impl HttpCall<'_> {
         if is_super(&identities) {
             return Ok(());
         }
-        if !self.service.keys.trusts_root_acl {
+        if !self.service.cfg.admin.trusts_root_acl {
             return Err(NO_ADMINISTRATOR);
         }
         let reader =
@@ -120,7 +121,7 @@ impl HttpCall<'_> {
     /// Rule 2 for znodes: the identities to which their ACLs apply.
     /// Fails if the server would not serve a client with these identities.
     pub(crate) fn client_identities(self) -> Result<Vec<Id<'static>>, Denial> {
-        let (identities, enforced) = (self.identities()?, &self.service.setup.enforced_schemes);
+        let (identities, enforced) = (self.identities()?, &self.service.cfg.protection.enforced_schemes);
         let is_enforced = |id: &Id<'_>| enforced.iter().any(|scheme| *scheme == id.scheme);
         if is_super(&identities) {
             Ok(identities)
@@ -135,7 +136,9 @@ impl HttpCall<'_> {
 
     /// Rule 2 for commands: whether the caller may run the equivalent of the four-letter command `word`.
     pub(crate) async fn may_run(self, word: Word) -> Result<(), Denial> {
-        if (self.service.setup.is_whitelisted)(word) && self.reaches_a_client_port() {
+        let reloaded = self.service.setup.reloads.last();
+        let whitelist = &reloaded.as_deref().unwrap_or(&self.service.cfg).whitelist;
+        if whitelist.allows(word.text()) && self.reaches_a_client_port() {
             return Ok(());
         }
         self.administrator().await.map_err(|denial| match denial {
@@ -148,7 +151,7 @@ impl HttpCall<'_> {
     fn reaches_a_client_port(self) -> bool {
         let HttpCall { service, caller, .. } = self;
         let [plain, secure] = (service.setup.client_addresses)();
-        let is_trusted = caller.subject.is_some() || !service.setup.clients_need_certificate;
+        let is_trusted = caller.subject.is_some() || service.cfg.tls.keys.client_auth != ClientAuth::Need;
         let is_reached = |port: SocketAddr| {
             let bound = port.ip().to_canonical();
             bound.is_unspecified() || bound == caller.local.to_canonical() || caller.is_on_this_host()

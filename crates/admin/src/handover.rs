@@ -44,7 +44,7 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> HandlerResult {
 
 /// The leader's host, and the command to run there. By default an AdminServer accepts only local callers.
 fn directions(service: &Service, leader: ServerId) -> Option<String> {
-    let cfg = service.setup.member.as_ref()?;
+    let cfg = &service.cfg;
     let members = known_members::at_start(cfg, None);
     let target = cluster::targets_of(cfg, &members).into_iter().find(|target| target.id == leader)?;
     let address =

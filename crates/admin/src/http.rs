@@ -80,11 +80,11 @@ async fn serve(
     let mut connection = HttpConnection { service: &service, offer, caller, priority };
     let (tls, quorum_trust, name, tls_reason) = match offer {
         Offer::Everything => {
-            let tls = service.setup.credentials.as_ref().map(|own| (own, service.keys.https));
-            (tls, service.setup.quorum_trust.as_ref(), "AdminServer", "admin.forceHttps is true")
+            let tls = service.security.credentials.as_ref().map(|own| (own, service.cfg.admin.https));
+            (tls, service.security.quorum_trust.as_ref(), "AdminServer", "admin.forceHttps is true")
         }
         Offer::Metrics => {
-            let tls = service.setup.metrics_tls.as_ref().filter(|tls| tls.port == port);
+            let tls = service.security.metrics_tls.as_ref().filter(|tls| tls.port == port);
             let tls = tls.map(|tls| (&tls.credentials, tls.https));
             (tls, None, "metrics provider", "this is metricsProvider.httpsPort")
         }
@@ -108,8 +108,10 @@ async fn serve(
     };
     match handshake {
         Ok(stream) => {
-            let is_client = !service.setup.ignores_subjects
-                && verifier.is_none_or(|verifier| verifier.first_has_accepted());
+            // A certificate proves no identity if another trust store than the clients' has verified it.
+            let has_client_trust =
+                service.cfg.tls.keys.trust_store.is_none() || service.cfg.admin.accepts_clients;
+            let is_client = has_client_trust && verifier.is_none_or(|verifier| verifier.first_has_accepted());
             let chain = stream.get_ref().1.peer_certificates().filter(|_| is_client);
             let subject = chain.and_then(|chain| Certificate::parse(chain.first()?)?.subject_name());
             connection.caller = HttpCaller { peer, local, is_secure: true, subject };
@@ -170,7 +172,7 @@ impl HttpConnection<'_> {
             );
         }
         // Backups and edits need a header that another site's page cannot send.
-        let command = command_of(path, &service.keys.commands).and_then(Command::find);
+        let command = command_of(path, &service.cfg.admin.commands).and_then(Command::find);
         let changes = command.is_some_and(|command| command.word.has_side_effect());
         (is_browser && changes && !service.hosts.is_same_origin(headers)).then_some(
         "This command changes the server, and another site may have asked for it. Follow its link in the list of commands, or \
@@ -182,7 +184,8 @@ impl HttpConnection<'_> {
     async fn answer_or_use_cache(&self, request: Request<Incoming>) -> Answer {
         let Self { service, offer, .. } = *self;
         let (uri, now) = (request.uri().clone(), Instant::now());
-        let command = command_of(uri.path(), &service.keys.commands).filter(|_| offer == Offer::Everything);
+        let command =
+            command_of(uri.path(), &service.cfg.admin.commands).filter(|_| offer == Offer::Everything);
         let is_metrics = uri.path() == "/metrics"
             || matches!(command, Some("monitor" | "mntr" | "server_stats" | "srvr" | "ruok"));
         if !is_metrics || request.method() != Method::GET {
@@ -204,12 +207,12 @@ async fn answer(connection: &HttpConnection<'_>, request: Request<Incoming>) -> 
     let query = Query::parse(head.uri.query().unwrap_or_default());
     let (method, path, headers) = (&head.method, head.uri.path(), &mut head.headers);
     let command = match offer {
-        Offer::Everything => command_of(path, &service.keys.commands),
+        Offer::Everything => command_of(path, &service.cfg.admin.commands),
         Offer::Metrics => None,
     };
     let (route, check) = Route::of(offer, method, path, command);
 
-    let may_be_forwarded = check >= CallerCheck::Forwarded && service.keys.uses_forwarded_for;
+    let may_be_forwarded = check >= CallerCheck::Forwarded && service.cfg.admin.uses_forwarded_for;
     let forwarded = may_be_forwarded.then(|| caller.forwarded(headers));
     let caller = match &forwarded {
         None => caller,
@@ -228,7 +231,7 @@ async fn answer(connection: &HttpConnection<'_>, request: Request<Incoming>) -> 
 
 async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Incoming) -> HandlerResult {
     let HttpCall { service, query, .. } = call;
-    let commands = &service.keys.commands;
+    let commands = &service.cfg.admin.commands;
     Ok(match route {
         Route::Metrics => match service.metrics(query.get("names") == Some("prometheus")).await {
             Ok(page) => text(StatusCode::OK, crate::output::prometheus::CONTENT_TYPE, page),
@@ -275,7 +278,7 @@ async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Inc
 fn liveness(call: HttpCall<'_>) -> Answer {
     let mut answer = plain_text(StatusCode::OK, "ok\n");
     if call.caller.is_on_this_host() {
-        let directory = local_login::encode_directory(&call.service.setup.data_dir);
+        let directory = local_login::encode_directory(&call.service.data_dir);
         let value = HeaderValue::try_from(directory).expect("Base64 is valid in a header");
         answer.headers_mut().insert(local_login::DIRECTORY_HEADER, value);
     }

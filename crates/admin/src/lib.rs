@@ -41,11 +41,12 @@ use crate::{
         inquiry::Inquiry,
         memory,
         read_handle::{ReadHandle, ReadHandleKind, ReadHandleRequest},
+        reloads::Reloads,
         session_scan::OperatorTask,
     },
 };
 use backup::BackupLimits;
-pub use backup::{BackupOptions, BeginAnew};
+pub use backup::RestartServer;
 use commands::{Command, Facts, Files};
 use console::{Probes, Recording, SAMPLE_EVERY};
 pub use guard::{HttpCaller, Identify, random_secret};
@@ -62,7 +63,7 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
-use zkfast_config::{AdminKeys, Config, admin::Https, calendar};
+use zkfast_config::{Config, admin::Https, calendar};
 use zkfast_runtime::{metrics, runtime};
 use zkfast_storage::DataDirs;
 use zkfast_tls::Credentials;
@@ -81,7 +82,7 @@ const BLOCKING_THREADS_MAX: usize = 4;
 /// Passes an inquiry to a running client core. Returns false if none accepts it.
 pub type Inquire = Box<dyn Fn(&Inquiry) -> bool + Send + Sync>;
 
-/// The settings of the AdminServer, and the parts of the server that it uses.
+/// The parts of the running server that the AdminServer uses.
 pub struct AdminSetup {
     /// The metrics registry.
     pub registry: Arc<MetricsRegistry>,
@@ -91,48 +92,33 @@ pub struct AdminSetup {
     pub client_cores: usize,
     /// Where the snapshots are.
     pub dirs: DataDirs,
-    /// `zoo.cfg`, without secrets.
-    pub configuration: String,
-    /// Authenticates a caller.
-    pub identify: Identify,
-    /// The key and the trust store, if [`AdminKeys::https`] needs them.
-    pub credentials: Option<Credentials>,
-    /// If not empty, only callers authenticated with one of these schemes may see the tree.
-    pub enforced_schemes: Vec<String>,
-    /// `skipACL=yes`: everybody may do everything.
-    pub skip_acl: bool,
-    /// The options for taking and restoring snapshots.
-    pub backup: BackupOptions,
+    /// Restarts the server after a restore.
+    pub restart: RestartServer,
+    /// Whether this start follows a restore.
+    pub is_restored: bool,
     /// The audit log, if it is enabled.
     pub audit: Option<AuditSender>,
-    /// Host names by which a browser may call this server, beside `admin.allowedHosts`.
-    pub own_hosts: Vec<String>,
-    /// Whether HTTP callers are verified by another trust store than clients. Their certificates then prove
-    /// no identity.
-    pub ignores_subjects: bool,
-    /// The quorum's trust store, if the client trust store is the primary one. A caller trusted only by the quorum's store is
-    /// accepted without an identity.
+    /// The queue of handover requests. `None` on a standalone server.
+    pub handover: Option<Arc<HandoverRequests>>,
+    /// The addresses that the plain and the TLS client port are bound to now.
+    pub client_addresses: Box<dyn Fn() -> [Option<SocketAddr>; 2] + Send + Sync>,
+    /// The reloaded configuration, which has the current `4lw.commands.whitelist`.
+    pub reloads: Reloads,
+}
+
+/// The keys of the HTTP ports, and the means to authenticate their callers.
+pub struct HttpSecurity {
+    /// Authenticates a caller.
+    pub identify: Identify,
+    /// The AdminServer's key and trust store, if it offers TLS.
+    pub credentials: Option<Credentials>,
+    /// The quorum's trust store, if the client trust store is the primary one. A caller trusted only by the
+    /// quorum's store is accepted without an identity.
     pub quorum_trust: Option<Credentials>,
     /// The metrics port that uses TLS, if there is one.
     pub metrics_tls: Option<MetricsTls>,
-    /// Whether this start follows a restore.
-    pub is_restored: bool,
-    /// The queue of handover requests. `None` on a standalone server.
-    pub handover: Option<Arc<HandoverRequests>>,
-    /// The configuration of a member of an ensemble, by which the console finds the others.
-    pub member: Option<Config>,
-    /// `jute.maxbuffer`.
-    pub frame_bytes_limit: u32,
-    /// The hosts of the plain and the TLS client port, unless they listen on all addresses.
-    pub client_hosts: [Option<String>; 2],
-    /// The addresses that the plain and the TLS client port are bound to now.
-    pub client_addresses: Box<dyn Fn() -> [Option<SocketAddr>; 2] + Send + Sync>,
-    /// Whether the TLS client port requires a certificate.
-    pub clients_need_certificate: bool,
-    /// Whether `4lw.commands.whitelist` currently allows a command.
-    pub is_whitelisted: Box<dyn Fn(Word) -> bool + Send + Sync>,
-    /// The absolute path of the directory with the local login.
-    pub data_dir: PathBuf,
+    /// Host names by which a browser may call this server, beside `admin.allowedHosts`.
+    pub own_hosts: Vec<String>,
 }
 
 /// The TLS settings of a port with [`Offer::Metrics`].
@@ -166,7 +152,12 @@ pub struct Admin {
 }
 
 /// Starts the thread that serves these ports.
-pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, setup: AdminSetup) -> io::Result<Admin> {
+pub fn start(
+    ports: Vec<(TcpListener, Offer)>,
+    cfg: &Config,
+    setup: AdminSetup,
+    security: HttpSecurity,
+) -> io::Result<Admin> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -175,10 +166,13 @@ pub fn start(ports: Vec<(TcpListener, Offer)>, keys: &AdminKeys, setup: AdminSet
         .build()?;
     let (stop, stopped) = oneshot::channel::<()>();
     let service = Arc::new(Service {
-        keys: keys.clone(),
-        backup_limits: BackupLimits::new(keys, setup.is_restored),
-        hosts: origin::AllowedHosts::new(&keys.allowed_hosts, &setup.own_hosts),
+        cfg: cfg.clone(),
+        configuration: cfg.reading.shown(),
+        data_dir: std::path::absolute(&cfg.data_dir).unwrap_or_default(),
+        backup_limits: BackupLimits::new(&cfg.admin, setup.is_restored),
+        hosts: origin::AllowedHosts::new(&cfg.admin.allowed_hosts, &security.own_hosts),
         setup,
+        security,
         feed_limits: feed::FeedLimits::default(),
         history: Recording::default(),
         probes: Probes::default(),
@@ -244,8 +238,8 @@ impl Drop for Admin {
 
 /// Probes the other members until the thread stops.
 async fn probe(service: Arc<Service>) {
-    if let Some(cfg) = service.setup.member.clone() {
-        service.probes.run(cfg, Arc::clone(&service.setup.registry)).await;
+    if service.cfg.is_distributed() {
+        service.probes.run(service.cfg.clone(), Arc::clone(&service.setup.registry)).await;
     }
 }
 
@@ -272,7 +266,13 @@ async fn take_samples(service: Arc<Service>) {
 /// The state that the request handlers share.
 struct Service {
     setup: AdminSetup,
-    keys: AdminKeys,
+    security: HttpSecurity,
+    /// The configuration at the start of the server.
+    cfg: Config,
+    /// The text of `zoo.cfg`, without secrets.
+    configuration: String,
+    /// The absolute path of the directory with the local login.
+    data_dir: PathBuf,
     hosts: origin::AllowedHosts,
     backup_limits: BackupLimits,
     feed_limits: feed::FeedLimits,
@@ -292,12 +292,12 @@ struct Service {
 impl Service {
     /// The size of the largest request that a client may send.
     fn request_bytes_max(&self) -> usize {
-        self.setup.frame_bytes_limit as usize
+        self.cfg.limits.frame_bytes as usize
     }
 
     /// How long a connection may be silent.
     fn idle_timeout(&self) -> Duration {
-        Duration::from_millis(self.keys.idle_timeout_ms.into())
+        Duration::from_millis(self.cfg.admin.idle_timeout_ms.into())
     }
 
     /// Runs a command that is not a listing.
@@ -313,7 +313,7 @@ impl Service {
         }
         let status = self.status(command.word).await?;
         let files = if command.reads_disk { self.files(&status).await? } else { Files::default() };
-        let configuration = &self.setup.configuration;
+        let configuration = &self.configuration;
         Ok(command.answer(&Facts { status: &status, configuration, files, now_ms: calendar::wall_ms() }))
     }
 

@@ -164,7 +164,7 @@ async fn list(service: &Service, wanted: &WantedListing) -> Result<String, Strin
     Ok(format!(
         "{{\"server_id\":{server},\"members\":{members:?},\"is_console_writable\":{},{lists}\
          \"command\":\"{SESSIONS}\",\"error\":null}}\n",
-        service.keys.is_writable,
+        service.cfg.admin.is_writable,
     ))
 }
 

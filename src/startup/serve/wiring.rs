@@ -9,12 +9,8 @@ use crate::{
         PipelineSetup, ReapPolicy, SnapshotPolicy,
     },
     runtime::{
-        audit::AuditSender,
-        clock::Clock,
         handover::HandoverRequests,
         lanes::{BellEnd, Doorbell, doorbell, lane},
-        lease::Lease,
-        stage_times::StageTimes,
     },
     startup::{member, state_page::LaneLength},
 };
@@ -31,13 +27,11 @@ use zkfast_wire::ServerId;
 pub(super) struct Wiring<'a> {
     pub(super) options: &'a ServeOptions,
     pub(super) dirs: &'a DataDirs,
+    /// The settings of the client cores. The pipeline uses the same clock, audit log and stage times.
+    pub(super) core_config: CoreConfig,
     pub(super) shared: Arc<SharedCoreState>,
     pub(super) handovers: Arc<HandoverRequests>,
     pub(super) ports: Arc<MovablePorts>,
-    pub(super) clock: Clock,
-    pub(super) lease: Arc<Lease>,
-    pub(super) stage_times: Option<Arc<StageTimes>>,
-    pub(super) audit: Option<AuditSender>,
     /// Wakes the pipeline.
     pub(super) bell: Doorbell,
 }
@@ -66,7 +60,6 @@ impl Wiring<'_> {
     /// core takes if it shares the pipeline's thread.
     pub(super) fn client_cores(
         &self,
-        config: &CoreConfig,
         tree: &mut Tree,
         bell_end: &mut Option<BellEnd>,
     ) -> Result<ClientCores, StartError> {
@@ -79,7 +72,7 @@ impl Wiring<'_> {
             };
             let inbox = ClientInbox::default();
             built.inboxes.push((inbox.clone(), core_bell.clone()));
-            let (submit, submissions) = lane(config.submit_lane_slots(), self.bell.clone());
+            let (submit, submissions) = lane(self.core_config.submit_lane_slots(), self.bell.clone());
             let (deliver, deliveries) = lane(limits::COMMIT_LANE_SLOTS, core_bell);
             let (touched, touches) = lane(limits::TOUCH_LANE_SLOTS, self.bell.clone());
             built.lane_lengths.push([Box::new(submit.watch()), Box::new(deliver.watch())]);
@@ -87,7 +80,7 @@ impl Wiring<'_> {
             let core = u16::try_from(index).expect("at most 63 client cores");
             let setup = CoreSetup {
                 index: core,
-                config: config.clone(),
+                config: self.core_config.clone(),
                 shared: Arc::clone(&self.shared),
                 reader: tree.reader_of(core),
                 submissions: submit,
@@ -120,7 +113,7 @@ impl Wiring<'_> {
         Pipeline::new(PipelineSetup {
             options: self.pipeline_options(snapshots),
             budget: cfg.memory_limit.budget(),
-            clock: self.clock,
+            clock: self.core_config.clock,
             registry: Arc::clone(&self.shared.registry),
             tree,
             log,
@@ -181,9 +174,9 @@ impl Wiring<'_> {
             },
             snapshots,
             dirs: self.dirs.clone(),
-            lease: Arc::clone(&self.lease),
-            audit: self.audit.clone(),
-            stage_times: self.stage_times.clone(),
+            lease: Arc::clone(&self.shared.lease),
+            audit: self.core_config.reporting.audit.clone(),
+            stage_times: self.core_config.reporting.stage_times.clone(),
         }
     }
 }

@@ -151,7 +151,7 @@ async fn is_verified(call: HttpCall<'_>, path: &str) -> Result<bool, HttpError> 
     // The address and the certificate prove nothing about the password.
     let login = call.headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"digest "));
     let identities =
-        login.and_then(|login| (call.service.setup.identify)("digest", Some(login), call.caller));
+        login.and_then(|login| (call.service.security.identify)("digest", Some(login), call.caller));
     let Some(identities) = identities else { return Ok(false) };
     if identities.iter().any(|id| id.scheme == "super") {
         return Ok(true);

@@ -190,7 +190,7 @@ struct CurrentLoad {
 
 /// `/console/status`.
 pub(crate) async fn status(service: &Service) -> Answer {
-    let round = if service.setup.member.is_some() { service.probes.recent().await } else { Arc::default() };
+    let round = if service.cfg.is_distributed() { service.probes.recent().await } else { Arc::default() };
     // This status needs no reply from the client cores, so the console shows it even when they hang.
     let status = service.setup.registry.status(Word::Mntr);
     let ensemble = status.quorum.as_ref().map(|quorum| EnsembleView::of(&status, quorum, &round));

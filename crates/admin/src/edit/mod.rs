@@ -65,7 +65,7 @@ pub(crate) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
 
 /// The caller's identities, if it may use the console for changes.
 fn authorised(call: HttpCall<'_>) -> Result<Vec<Id<'static>>, Denial> {
-    if !call.service.keys.is_writable {
+    if !call.service.cfg.admin.is_writable {
         return Err((
             StatusCode::FORBIDDEN,
             "The console only reads, unless zoo.cfg has admin.console.writable=true.",
@@ -94,7 +94,10 @@ async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
         (Some("delete"), Some(version)) => Request::Delete(PathVersion { path: path.into(), version }),
         (Some("acl"), Some(version)) => {
             let acl = parse_acl(&bytes)?;
-            if query.get("force") != Some("true") && !service.setup.skip_acl && locks_out(&acl, &identities) {
+            if query.get("force") != Some("true")
+                && !service.cfg.access.skip_acl
+                && locks_out(&acl, &identities)
+            {
                 return Err(LOCKS_OUT);
             }
             Request::SetAcl(SetAclRequest { path: path.into(), acl: Some(acl), version })

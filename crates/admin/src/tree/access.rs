@@ -38,7 +38,7 @@ pub(crate) async fn visitor(call: HttpCall<'_>) -> Result<Visitor, HttpError> {
     let mut reader = call.service.reader().await.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error))?;
     // The request may wait for a blocking thread, and the pipeline does not wait for an idle reader.
     reader.idle();
-    Ok(Visitor { reader, rights: VisitorRights { identities, skip_acl: call.service.setup.skip_acl } })
+    Ok(Visitor { reader, rights: VisitorRights { identities, skip_acl: call.service.cfg.access.skip_acl } })
 }
 
 impl Visitor {

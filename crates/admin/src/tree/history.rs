@@ -18,14 +18,14 @@ use crate::{
 };
 use hyper::StatusCode;
 use std::sync::Arc;
-use zkfast_config::ensemble::HostPort;
+use zkfast_config::{ensemble::HostPort, zoo_cfg::is_any};
 use zkfast_host::history::{HistoryVisitor, ZnodeSearch};
 use zkfast_wire::{Acl, Perms, Stat, Zxid};
 
 /// `/console/history?path=/a&through=0x1f`. Without `through`, the page begins at the newest change.
 pub(crate) async fn answer(call: HttpCall<'_>) -> HandlerResult {
     let job = Job::admit(call, Audited::Snapshot, None).await?;
-    if !call.service.keys.may_snapshot {
+    if !call.service.cfg.admin.may_snapshot {
         let words = "History is off, like backups, because admin.snapshot.enabled is false.";
         return Err(job.refuse(StatusCode::NOT_IMPLEMENTED, words));
     }
@@ -87,8 +87,8 @@ async fn read_today(
 pub(crate) fn client_address(service: &Service) -> Option<String> {
     let settings = service.setup.registry.status(Word::Srvr).settings;
     let ports = [settings.client_port, settings.secure_port];
-    ports.into_iter().zip(&service.setup.client_hosts).find_map(|(port, host)| {
-        let host = host.clone().unwrap_or("localhost".to_owned());
+    ports.into_iter().zip([&service.cfg.listen.host, &service.cfg.tls.host]).find_map(|(port, host)| {
+        let host = host.clone().filter(|host| !is_any(host)).unwrap_or("localhost".to_owned());
         Some(HostPort { host, port: port.try_into().ok()? }.to_string())
     })
 }

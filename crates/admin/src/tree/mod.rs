@@ -79,7 +79,7 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
 }
 
 fn editor_settings(service: &Service) -> EditorSettings {
-    EditorSettings { is_writable: service.keys.is_writable, bytes_max: service.request_bytes_max() }
+    EditorSettings { is_writable: service.cfg.admin.is_writable, bytes_max: service.request_bytes_max() }
 }
 
 async fn show(call: HttpCall<'_>) -> Result<Answer, HttpError> {
