@@ -271,7 +271,8 @@ pub struct PipelineCounters {
     pub sessions_expired: Counter,
     /// Transactions and snapshots whose digest was not the tree's (P34).
     pub digest_mismatches: Counter,
-    /// Digests from a leader that were compared with the tree's.
+    /// Digests from a leader that were compared with the tree's. The pipeline sets it to a sum over all the
+    /// trees that it has had, so it only grows.
     pub digests_compared: Gauge,
     /// 1 while the tree is damaged, or differs from the leader's or the majority's.
     pub data_differs: Gauge,
