@@ -14,7 +14,7 @@
 
 use super::{
     admin, member,
-    parse::{meaning, without_comment},
+    parse::{suggested_boolean, without_comment},
     row::{Guard, KeyReader, KeyRow},
     server::is_any,
     tls,
@@ -86,12 +86,14 @@ impl GuardedKey {
 
     /// Whether a mistyped setting with this `value` was meant to turn this protection on, and the protection
     /// is off.
-    pub fn is_missed(self, settings: &Settings, value: &str) -> bool {
+    pub fn is_wanted_but_off(self, settings: &Settings, value: &str) -> bool {
         let is_wanted = match self.guard {
             // A setting with another kind of value is probably meant for another program.
-            Guard::Switch(protecting) => meaning(value) == Some(protecting) || value.is_empty(),
+            Guard::Switch(protecting) => suggested_boolean(value) == Some(protecting) || value.is_empty(),
             Guard::Address | Guard::Limit => {
-                meaning(value).is_none() && value.parse::<u16>().is_err() && restricts(without_comment(value))
+                suggested_boolean(value).is_none()
+                    && value.parse::<u16>().is_err()
+                    && restricts(without_comment(value))
             }
             Guard::Permit => false,
         };
@@ -148,7 +150,10 @@ impl GuardedKey {
             Guard::Switch(_) if text.to_ascii_lowercase().parse::<bool>().is_ok() => Verdict::Keep,
             Guard::Switch(protecting) => {
                 let parsed = self.switch(settings);
-                if parsed == protecting || meaning(text) == Some(parsed) || !self.is_in_use(settings) {
+                if parsed == protecting
+                    || suggested_boolean(text) == Some(parsed)
+                    || !self.is_in_use(settings)
+                {
                     Verdict::ReadAs(parsed.to_string())
                 } else if spares_clients {
                     Verdict::ReadAs(protecting.to_string())
@@ -209,7 +214,7 @@ pub(crate) fn correct_mistyped(settings: &mut Settings, flags: &JavaFlags) -> Re
     for (key, setting, fault) in found {
         let verdict = match fault {
             None => key.judge_value(settings, &setting.value),
-            Some(_) if !key.is_missed(settings, &setting.value) => Verdict::Keep,
+            Some(_) if !key.is_wanted_but_off(settings, &setting.value) => Verdict::Keep,
             Some(_) if let Some(value) = key.safe_value() => Verdict::ReadAs(value.to_string()),
             Some(fault) => Verdict::Refuse(fault),
         };

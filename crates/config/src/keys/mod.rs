@@ -31,7 +31,7 @@ pub mod tls;
 pub(crate) mod whitelist;
 
 use ignored::{FILE_KEYS, JAVA_PROPERTIES, PROPERTIES};
-pub use parse::{java_long, meaning};
+pub use parse::{java_long, suggested_boolean};
 use row::KeyRow;
 use std::sync::LazyLock;
 

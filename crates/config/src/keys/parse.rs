@@ -62,7 +62,7 @@ pub(super) fn boolean(reader: &KeyReader, key: &str, default: bool) -> bool {
 }
 
 /// The boolean that the first word of `text` suggests, such as `on` or `disabled`.
-pub fn meaning(text: &str) -> Option<bool> {
+pub fn suggested_boolean(text: &str) -> Option<bool> {
     let word =
         without_comment(text).split(|char: char| !char.is_ascii_alphanumeric()).find(|word| !word.is_empty());
     match &*word?.to_ascii_lowercase() {

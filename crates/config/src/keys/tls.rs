@@ -1,7 +1,7 @@
 //! The keys of TLS for clients (rows A7, A24, O10, O61, O64, O66): ports, the server certificate and client
 //! authentication. The files that they name are not read here. `row.rs` explains the syntax of `rows!`.
 
-use super::parse::{Checked, boolean, int, meaning, non_empty, one_of, or_refuse, port, text_or};
+use super::parse::{Checked, boolean, int, non_empty, one_of, or_refuse, port, suggested_boolean, text_or};
 use super::row::{ConfigKey, EITHER, FILE, FLAG, KeyReader, KeyScope, rows};
 use super::{Way, sasl::PROVIDERS};
 use crate::{ConfigError, sources::settings::Settings};
@@ -306,7 +306,7 @@ impl TlsKeys {
     /// Fails if a revocation check is configured that would not be performed.
     pub(crate) fn check_revocation(&self, reader: &KeyReader) -> Result<(), ConfigError> {
         let [crl, ocsp] = ["crl", "ocsp"].map(|name| format!("{}{name}", self.prefix));
-        if boolean(reader, &ocsp, false) || reader.text(&ocsp).and_then(meaning) == Some(true) {
+        if boolean(reader, &ocsp, false) || reader.text(&ocsp).and_then(suggested_boolean) == Some(true) {
             return Err(reader.error(
                 &ocsp,
                 format!("{ocsp}=true asks for a check of revoked certificates that zkfast does not have"),

@@ -64,6 +64,7 @@ pub(crate) fn concern(key: &str, value: &str) -> Concern {
     if matches!(key, "dataDir" | "dataLogDir") {
         return Concern::Data;
     }
+    // An unknown key, or one that only tunes a part of Apache.
     if matches!(keys::in_file(key), None | Some((Treatment::Moot, _))) {
         return Concern::Tuning;
     }
@@ -74,10 +75,9 @@ pub(crate) fn concern(key: &str, value: &str) -> Concern {
     }
     let is_admin_feature =
         ["admin.enableServer", "admin.snapshot.enabled", "admin.restore.enabled"].contains(&key);
-    if !is_admin_feature
-        && !names_access(key)
-        && keys::guard::protecting_switches().all(|switch| switch != key)
-    {
+    let is_protection =
+        suggests_access(key) || keys::guard::protecting_switches().any(|switch| switch == key);
+    if !is_admin_feature && !is_protection {
         return Concern::Tuning;
     }
     let open_values: &[&str] = if is_admin_feature { &["true"] } else { &["false", "0.0.0.0"] };
@@ -86,7 +86,7 @@ pub(crate) fn concern(key: &str, value: &str) -> Concern {
 }
 
 /// Whether the name of a key or variable suggests that it concerns access.
-pub(crate) fn names_access(name: &str) -> bool {
+pub(crate) fn suggests_access(name: &str) -> bool {
     let letters = name.to_ascii_lowercase().replace('_', "");
     ACCESS_WORDS.iter().any(|word| letters.contains(word))
 }

@@ -52,7 +52,9 @@ pub(super) fn explain_loopback(location: &str, remarks: &mut Remarks) {
 /// The images whose defaults can close the AdminServer.
 fn deciding_images(merged: &Assignments, choice: &ImageChoice) -> Vec<Vendor> {
     let is_trusted = |one: &Assignment| one.vendors == [choice.trusted];
-    let is_requested = merged.get(ENABLED).is_some_and(|enabled| is_trusted(enabled) && !enabled.is_direct);
+    // The user has set the trusted image's own variable for the AdminServer.
+    let is_requested =
+        merged.get(ENABLED).is_some_and(|enabled| is_trusted(enabled) && !enabled.is_for_any_image);
     // The probes of zkfast's Helm chart need the AdminServer. The chart is recognized by its server lines,
     // and by its explicit keys for the commands `snapshot` and `restore`.
     let is_like_chart = merged.servers().any(|line| line.vendors == [Vendor::Official])
@@ -62,6 +64,7 @@ fn deciding_images(merged: &Assignments, choice: &ImageChoice) -> Vec<Vendor> {
     if is_requested || is_like_chart {
         return vec![choice.trusted];
     }
+    // Confluent's image counts too if one of its variables restricts access: see `default_of`.
     let restrictions = merged.iter().filter(|one| one.concern() == Concern::Restriction);
     let confluent = restrictions.flat_map(|one| &one.vendors).find(|vendor| **vendor == Vendor::Confluent);
     choice.candidates.iter().chain(confluent).copied().collect()
@@ -71,10 +74,11 @@ fn deciding_images(merged: &Assignments, choice: &ImageChoice) -> Vec<Vendor> {
 /// would override a flag that the user adds later.
 pub(super) fn open_address(vendor: Vendor) -> Assignment {
     let address = Assignment::from_table(Vendor::Official, ADDRESS).value;
-    as_flag(Assignment::default(vendor, ADDRESS, &address))
+    as_default_flag(Assignment::image_default(vendor, ADDRESS, &address))
 }
 
-pub(super) fn as_flag(line: Assignment) -> Assignment {
+/// Turns a line into a flag that the entry point passes with the lowest priority.
+pub(super) fn as_default_flag(line: Assignment) -> Assignment {
     Assignment { form: SettingForm::DefaultFlag(format!("zookeeper.{}", line.key)), ..line }
 }
 
@@ -88,7 +92,7 @@ fn restrict(
     remarks: &mut Remarks,
 ) -> bool {
     let explicit = merged.get(key);
-    let overrides = |vendor| explicit.is_some_and(|one| one.belongs_to(vendor) || one.value == closed);
+    let overrides = |vendor| explicit.is_some_and(|one| one.applies_in(vendor) || one.value == closed);
     let closes = |vendor: &&Vendor| !overrides(**vendor) && default_of(merged, **vendor, key).value == closed;
     let Some(&vendor) = vendors.iter().find(closes) else { return false };
     if let Some(explicit) = explicit {
@@ -107,7 +111,7 @@ fn default_of(merged: &Assignments, vendor: Vendor, key: &str) -> Assignment {
         // Few users of Confluent's image know of its AdminServer, which would bypass their restriction.
         Some(cause) if vendor == Vendor::Confluent && key == ADDRESS && !is_requested => Assignment {
             source: format!("the restriction in {}", cause.source),
-            ..Assignment::default(vendor, key, LOOPBACK)
+            ..Assignment::image_default(vendor, key, LOOPBACK)
         },
         _ => Assignment::from_table(vendor, key),
     }

@@ -18,7 +18,7 @@ use zkfast_config::{
 pub(super) enum SettingForm {
     /// This line of `zoo.cfg`, with the user's escapes.
     Line(String),
-    /// The property with this name, from a variable that the server reads only in the image.
+    /// The property with this name, from an image's variable such as `KAFKA_OPTS`.
     Flag(String),
     /// A flag in one of Java's own variables, which the server reads anyway.
     JavaVariable,
@@ -35,30 +35,31 @@ pub(super) struct Assignment {
     pub(super) source: String,
     /// The images that read the variable. A default has none.
     pub(super) vendors: Vec<Vendor>,
-    /// It comes from `ZOO_CFG_EXTRA` or one of Java's own variables. These set any key directly, whichever
-    /// image zkfast replaces.
-    pub(super) is_direct: bool,
+    /// It counts whichever image is chosen, because the user has spelt out the key: in `ZOO_CFG_EXTRA`, or in
+    /// one of Java's own variables, such as `JVMFLAGS`.
+    pub(super) is_for_any_image: bool,
 }
 
 impl Assignment {
     fn new(key: &str, value: &str, form: SettingForm, source: &str, vendors: &[Vendor]) -> Self {
         let (key, value, source) = (key.to_owned(), value.to_owned(), source.to_owned());
-        Self { key, value, form, source, vendors: vendors.to_vec(), is_direct: false }
+        Self { key, value, form, source, vendors: vendors.to_vec(), is_for_any_image: false }
     }
 
     /// One line of `zoo.cfg`. The server reports a line that cannot be parsed.
     pub(super) fn line(variable: &SetVariable, text: &str) -> Self {
-        let is_direct = variable.row.meaning == Meaning::Lines;
-        Self { is_direct, ..Self::line_from(&variable.name, &variable.vendors, text) }
+        let is_for_any_image = variable.row.meaning == Meaning::Lines;
+        Self { is_for_any_image, ..Self::line_from(&variable.name, &variable.vendors, text) }
     }
 
+    /// Like [`Self::line`], for a `source` that is no known variable.
     pub(super) fn line_from(source: &str, vendors: &[Vendor], text: &str) -> Self {
         let property = properties::parse(text.as_bytes()).unwrap_or_default().pop();
         let (key, value) = property.as_ref().map_or((text, ""), |line| (&line.key, &line.value));
         Self::new(key, value, SettingForm::Line(text.to_owned()), source, vendors)
     }
 
-    /// The flag `-Dname=value`.
+    /// The flag `-Dname=value`. If a line can set the same key, the flag gets that key, so that the two merge.
     pub(super) fn flag(source: &str, vendors: &[Vendor], name: &str, value: &str) -> Self {
         let is_also_line = |key: &&str| matches!(keys::in_flag(key), Some((_, Way::Either)));
         let key = match name.strip_prefix("zookeeper.").filter(is_also_line) {
@@ -69,14 +70,15 @@ impl Assignment {
         Self::new(&key, value, SettingForm::Flag(name.to_owned()), source, vendors)
     }
 
-    pub(super) fn default(vendor: Vendor, key: &str, value: &str) -> Self {
+    /// A line with a default of the image `vendor`.
+    pub(super) fn image_default(vendor: Vendor, key: &str, value: &str) -> Self {
         let source = format!("the defaults of {vendor}");
         Self::new(key, value, SettingForm::Line(format!("{key}={value}")), &source, &[])
     }
 
     /// The default in the image's table, which must have one for `key`.
     pub(super) fn from_table(vendor: Vendor, key: &str) -> Self {
-        Self::default(vendor, key, vendor.default(key).expect("the image's table has this default"))
+        Self::image_default(vendor, key, vendor.default_for(key).expect("the image's table has this default"))
     }
 
     pub(super) fn with_value(mut self, value: String) -> Self {
@@ -90,13 +92,19 @@ impl Assignment {
         matches!(self.form, SettingForm::Line(_))
     }
 
+    /// Whether it comes from `ZOO_PORT`. That variable is in the official image's table, but only old versions
+    /// of the image read it.
+    pub(super) fn is_from_zoo_port(&self) -> bool {
+        self.source == "ZOO_PORT"
+    }
+
     pub(super) fn concern(&self) -> Concern {
         access::concern(&self.key, &self.value)
     }
 
     /// Whether the assignment applies in the image of `vendor`.
-    pub(super) fn belongs_to(&self, vendor: Vendor) -> bool {
-        self.is_direct || self.vendors.contains(&vendor)
+    pub(super) fn applies_in(&self, vendor: Vendor) -> bool {
+        self.is_for_any_image || self.vendors.contains(&vendor)
     }
 
     /// Reports that the assignment has no effect.
@@ -113,6 +121,7 @@ impl Assignments {
     pub(super) fn merge(all: &[Assignment], choice: &ImageChoice, remarks: &mut Remarks) -> Self {
         let mut merged = Self(Vec::new());
         for new in all {
+            // A whitelist can lift a protection, so the trusted image's value is preferred.
             let preferred = if new.key == access::WHITELIST { choice.trusted } else { choice.vendor };
             merged.put(match merged.get(&new.key) {
                 Some(old) => winner(old, new, preferred, remarks),
@@ -158,15 +167,15 @@ fn winner(old: &Assignment, new: &Assignment, chosen: Vendor, remarks: &mut Rema
     if old.value == new.value {
         let mut both = new.clone();
         both.vendors.extend(&old.vendors);
-        both.is_direct |= old.is_direct;
+        both.is_for_any_image |= old.is_for_any_image;
         return both;
     }
     // An image that reads both variables takes the later one.
     let share_an_image = old.vendors.iter().any(|vendor| new.vendors.contains(vendor));
     if !share_an_image && new.concern() != Concern::Tuning {
-        remarks.disagree(&old.source, &new.source, &new.key);
+        remarks.refuse_conflict(&old.source, &new.source, &new.key);
     }
-    let keeps_old = !share_an_image && old.belongs_to(chosen) && !new.belongs_to(chosen);
+    let keeps_old = !share_an_image && old.applies_in(chosen) && !new.applies_in(chosen);
     let (winner, loser) = if keeps_old { (old, new) } else { (new, old) };
     if !share_an_image && new.concern() == Concern::Tuning {
         loser.ignore(&format!("{} has another value", winner.source), remarks);
@@ -178,10 +187,10 @@ fn winner(old: &Assignment, new: &Assignment, chosen: Vendor, remarks: &mut Rema
 /// variable of another image had no effect before the move to zkfast. A whitelist keeps its monitoring
 /// commands.
 fn without_weakening(one: Assignment, chosen: Vendor, remarks: &mut Remarks) -> Option<Assignment> {
-    let Some(&vendor) = one.vendors.first().filter(|_| !one.belongs_to(chosen)) else { return Some(one) };
+    let Some(&vendor) = one.vendors.first().filter(|_| !one.applies_in(chosen)) else { return Some(one) };
     let advice = choice::advice(vendor);
     if one.key == access::WHITELIST {
-        let default = chosen.default(access::WHITELIST).unwrap_or_default();
+        let default = chosen.default_for(access::WHITELIST).unwrap_or_default();
         let allowed = access::monitoring_part(&format!("{default},{}", one.value));
         if one.value.split(',').any(|word| !access::MONITORING.contains(&word.trim())) {
             let source = &one.source;

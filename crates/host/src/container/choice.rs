@@ -1,5 +1,8 @@
-//! Guesses for which of the three replaced images a container was written, from its variables and volumes.
-//! The defaults of this **chosen** image apply. No restriction and no existing data depends on the choice.
+//! zkfast's container image replaces three others: the official ZooKeeper image, Bitnami's and Confluent's.
+//! This file infers from a container's variables and volumes which of them the user ran before.
+//!
+//! That is the **chosen** image, and its defaults apply. A wrong choice does little harm: the variables of all
+//! three images still restrict access, and `volumes.rs` finds existing data in the directories of all three.
 
 use super::{
     filesystem::ContainerFiles,
@@ -15,14 +18,15 @@ pub(super) const OVERRIDE: &str = "ZKFAST_IMAGE_DEFAULTS";
 /// Evidence that the container was written for one image.
 #[derive(Clone, Copy, PartialEq)]
 enum Clue {
-    /// These variables are set, the first one in the image's own syntax.
+    /// These variables are set, and only this image reads the first one. For `ZOO_SERVERS`, which two images
+    /// read, the syntax of the value decides.
     Set(&'static [&'static str]),
     /// This variable is `yes`.
     On(&'static str),
     /// A volume is mounted in this directory.
     Volume(&'static str),
-    /// Any variable that only this image reads.
-    Other,
+    /// Any variable is set that only this image reads.
+    AnyVariable,
 }
 
 const PORT_AND_KAFKA_OPTS: Clue = Clue::Set(&["ZOOKEEPER_CLIENT_PORT", "KAFKA_OPTS"]);
@@ -47,14 +51,16 @@ const CLUES: &[(Vendor, Clue)] = &[
     (Bitnami, Clue::Set(&["ZOO_PORT_NUMBER"])),
     (Bitnami, Clue::Set(&["ALLOW_ANONYMOUS_LOGIN"])),
     (Bitnami, Clue::Set(&["ALLOW_EMPTY_PASSWORD"])),
-    (Official, Clue::Other),
-    (Bitnami, Clue::Other),
+    (Official, Clue::AnyVariable),
+    (Bitnami, Clue::AnyVariable),
 ];
 
 pub(super) struct ImageChoice {
+    /// The chosen image.
     pub(super) vendor: Vendor,
-    /// The image whose variables may lift a protection. It is chosen without the clue `KAFKA_OPTS`, which
-    /// could otherwise authorize its own flags.
+    /// The image whose variables may turn a protection off. It is chosen like `vendor`, but without the clue
+    /// [`PORT_AND_KAFKA_OPTS`]. Otherwise a stray `KAFKA_OPTS=-Dzookeeper.skipACL=yes` would make Confluent's
+    /// image the trusted one, and for that reason be obeyed.
     pub(super) trusted: Vendor,
     /// The images for which the container may have been written, the chosen one first.
     pub(super) candidates: Vec<Vendor>,
@@ -84,7 +90,7 @@ impl ImageChoice {
             }
             Clue::On(name) => variables.is_on(name).then(|| name.to_owned()),
             Clue::Volume(path) => files.has_volume(path).then(|| format!("the volume in {path}")),
-            Clue::Other => variables.only_of(vendor).map(|variable| variable.name.clone()),
+            Clue::AnyVariable => variables.exclusive_to(vendor).map(|variable| variable.name.clone()),
         };
         let present: Vec<_> = CLUES
             .iter()
@@ -98,13 +104,13 @@ impl ImageChoice {
             "Using the defaults of {vendor}, because {reason}. To change that, set {OVERRIDE} to official, \
              bitnami or confluent."
         ));
-        let is_possible = |other: &Vendor| {
-            variables.only_of(*other).is_some() || present.iter().any(|clue| clue.0 == *other)
+        let is_candidate = |other: &Vendor| {
+            variables.exclusive_to(*other).is_some() || present.iter().any(|(image, ..)| image == other)
         };
         let mut candidates = vec![vendor];
-        candidates.extend(Vendor::ALL.into_iter().filter(|other| *other != vendor).filter(is_possible));
-        let trusted = present.iter().find(|clue| clue.1 != PORT_AND_KAFKA_OPTS).map_or(vendor, |clue| clue.0);
-        Self { vendor, trusted, candidates }
+        candidates.extend(Vendor::ALL.into_iter().filter(|other| *other != vendor).filter(is_candidate));
+        let trusted = present.iter().find(|(_, clue, _)| *clue != PORT_AND_KAFKA_OPTS);
+        Self { vendor, trusted: trusted.map_or(vendor, |(image, ..)| *image), candidates }
     }
 }
 

@@ -46,7 +46,8 @@ impl ExistingFile {
     }
 
     /// Whether an earlier start has written the file from these assignments.
-    pub(super) fn was_written_from(&self, merged: &Assignments) -> bool {
+    pub(super) fn was_generated_from(&self, merged: &Assignments) -> bool {
+        // An open address is passed as a flag, so a line for it is the user's.
         let has_own_address =
             self.get(ADDRESS).is_some() && !merged.get(ADDRESS).is_some_and(Assignment::is_line);
         !has_own_address && merged.iter().filter(|one| one.is_line()).all(|line| self.contains(line))
@@ -65,20 +66,23 @@ impl ExistingFile {
         let lines: Vec<_> = merged.iter().filter(|one| one.is_line()).cloned().collect();
         for line in lines {
             merged.remove(&line.key);
-            let in_file = self.get(&line.key).map(|value| access::concern(&line.key, value));
-            let is_lost = line.concern() == Concern::Restriction && in_file != Some(Concern::Restriction);
+            let concern_in_file = self.get(&line.key).map(|value| access::concern(&line.key, value));
+            let loses_restriction =
+                line.concern() == Concern::Restriction && concern_in_file != Some(Concern::Restriction);
             let is_default = line.vendors.is_empty();
             if self.contains(&line) || line.vendors.contains(&Vendor::Official) {
                 // No message is needed. Users of the official image know that its variables only fill a new
                 // file.
             } else if is_default {
-                if line.key == ADDRESS && in_file.is_none() && self.get(ENABLED) != Some("false") {
+                // Of the defaults, only the AdminServer's loopback address stays, as a flag.
+                if line.key == ADDRESS && concern_in_file.is_none() && self.get(ENABLED) != Some("false") {
                     admin_server::explain_loopback(path, remarks);
-                    merged.put(admin_server::as_flag(line));
+                    merged.put(admin_server::as_default_flag(line));
                 }
-            } else if is_lost && in_file.is_none() && line.key.starts_with("admin.") {
-                merged.put(admin_server::as_flag(line));
-            } else if is_lost {
+            } else if loses_restriction && concern_in_file.is_none() && line.key.starts_with("admin.") {
+                // A flag keeps the restriction, because no line of the file overrides it.
+                merged.put(admin_server::as_default_flag(line));
+            } else if loses_restriction {
                 let Assignment { key, source, .. } = line;
                 remarks.refuse(format!(
                     "{source} restricts access, but the existing {path} lacks {key} or has another value. \

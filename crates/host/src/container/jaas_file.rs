@@ -65,13 +65,14 @@ impl JaasFile {
         has_other_zoo_cfg: bool,
         remarks: &mut Remarks,
     ) {
-        let Some(own) = self.flag(logins) else { return };
+        let Some(own_flag) = self.flag(logins) else { return };
         let other =
-            merged.get(&own.key).filter(|flag| !flag.is_line() && !self.is_named(&flag.value)).cloned();
+            merged.get(&own_flag.key).filter(|flag| !flag.is_line() && !self.is_named(&flag.value)).cloned();
         if let Some(other) = other {
             // If an earlier start has written the file, `zoo.cfg` differs because variables have changed.
             let is_user_config = has_other_zoo_cfg && self.author != JaasAuthor::EntryPoint;
             let is_bitnami = choice.trusted == Vendor::Bitnami;
+            // The flag wins, unless Bitnami's image would have replaced it with the logins of the variables.
             if !logins.has_accounts || is_user_config || !is_bitnami {
                 let mut reason = format!("{} names another JAAS file. Remove that flag", other.source);
                 if !is_bitnami && !is_user_config {
@@ -83,8 +84,8 @@ impl JaasFile {
                 logins.jaas.clear();
                 return;
             }
-            other.ignore(&format!("with {}, the logins are in {}", own.source, self.path), remarks);
-            merged.put(own);
+            other.ignore(&format!("with {}, the logins are in {}", own_flag.source, self.path), remarks);
+            merged.put(own_flag);
         }
         if logins.has_accounts && self.is_from_user() {
             let reason = format!("{} is your own file. Remove it to use the variables", self.path);

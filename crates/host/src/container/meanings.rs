@@ -1,4 +1,5 @@
-//! Turns each container variable into assignments of keys, as the [`Meaning`] in its image's table describes.
+//! Turns container variables into Java flags and lines of `zoo.cfg`. Each variable has a [`Meaning`] in the
+//! table of the image that reads it: the official ZooKeeper image, Bitnami's or Confluent's.
 
 use super::{
     access::{self, Concern},
@@ -12,7 +13,8 @@ use zkfast_config::{Config, Environment, JavaFlags, keys::guard::GuardedKey};
 /// The Java flags, from the lowest priority to the highest.
 pub(super) fn flags(environment: &Environment, variables: &SetVariables) -> Vec<Assignment> {
     let mut flags = Vec::new();
-    for variable in variables.meaning(Meaning::Flags) {
+    // First the images' variables, such as `KAFKA_OPTS`, and then Java's own, such as `JVMFLAGS`.
+    for variable in variables.with_meaning(Meaning::Flags) {
         for (name, value, _) in JavaFlags::parse(&variable.value, "").iter() {
             flags.push(Assignment::flag(&variable.name, &variable.vendors, name, value));
         }
@@ -22,7 +24,7 @@ pub(super) fn flags(environment: &Environment, variables: &SetVariables) -> Vec<
         // Confluent's image starts Java without zkServer.sh.
         let vendors = [Vendor::Official, Vendor::Bitnami];
         let flag = Assignment::flag(&source.to_string_lossy(), &vendors, name, value);
-        flags.push(Assignment { form: SettingForm::JavaVariable, is_direct: true, ..flag });
+        flags.push(Assignment { form: SettingForm::JavaVariable, is_for_any_image: true, ..flag });
     }
     flags
 }
@@ -37,12 +39,14 @@ pub(super) fn lines(variables: &SetVariables, remarks: &mut Remarks) -> Vec<Assi
             }
             continue;
         }
-        for text in config_lines(variable, remarks).iter().flat_map(|text| text.lines()) {
+        for text in texts_of(variable, remarks).iter().flat_map(|text| text.lines()) {
             let line = Assignment::line(variable, text);
-            // An invalid tuning value in another image's variable must not stop the start.
-            let may_be_leftover = !line.belongs_to(Vendor::Official) || line.source == "ZOO_PORT";
+            // Users copy variables between files for different images. If the current official image does not
+            // read a variable, its value may have been invalid for years without harm. Such a value does not
+            // stop the start, unless it concerns members, data or access.
+            let may_have_been_unread = !line.applies_in(Vendor::Official) || line.is_from_zoo_port();
             let is_tuning = line.concern() == Concern::Tuning && GuardedKey::resembling(&line.key).is_none();
-            if may_be_leftover && is_tuning && is_refused(text) {
+            if may_have_been_unread && is_tuning && is_invalid_line(text) {
                 remarks.ignore(&variable.name, format!("it is no valid value of {}", line.key));
             } else {
                 lines.push(line);
@@ -52,12 +56,15 @@ pub(super) fn lines(variables: &SetVariables, remarks: &mut Remarks) -> Vec<Assi
     lines
 }
 
-fn config_lines(variable: &SetVariable, remarks: &mut Remarks) -> Vec<String> {
+/// The `key=value` texts that one variable stands for.
+fn texts_of(variable: &SetVariable, remarks: &mut Remarks) -> Vec<String> {
     let SetVariable { name, value, row, .. } = variable;
     match row.meaning {
         Meaning::Key(key) => vec![format!("{key}={value}")],
-        Meaning::Switch(key) => switch(variable, remarks).iter().map(|on| format!("{key}={on}")).collect(),
-        Meaning::Feature(lines) => match switch(variable, remarks) {
+        Meaning::Switch(key) => {
+            checked_switch(variable, remarks).iter().map(|on| format!("{key}={on}")).collect()
+        }
+        Meaning::Feature(lines) => match checked_switch(variable, remarks) {
             Some(true) => lines.iter().map(|line| (*line).to_owned()).collect(),
             Some(false) | None => Vec::new(),
         },
@@ -83,10 +90,11 @@ fn config_lines(variable: &SetVariable, remarks: &mut Remarks) -> Vec<String> {
     }
 }
 
-fn switch(variable: &SetVariable, remarks: &mut Remarks) -> Option<bool> {
+/// The value of a variable that must be `yes` or `no`. Reports any other value.
+fn checked_switch(variable: &SetVariable, remarks: &mut Remarks) -> Option<bool> {
     let name = &variable.name;
     match variable.switch() {
-        None if access::names_access(name) => remarks.refuse(format!("{name} must be yes or no.")),
+        None if access::suggests_access(name) => remarks.refuse(format!("{name} must be yes or no.")),
         None => remarks.ignore(name, "it must be yes or no"),
         Some(_) => {}
     }
@@ -94,7 +102,8 @@ fn switch(variable: &SetVariable, remarks: &mut Remarks) -> Option<bool> {
 }
 
 /// Whether the server refuses this line, whatever the other lines are.
-fn is_refused(line: &str) -> bool {
+fn is_invalid_line(line: &str) -> bool {
+    // The widest session timeouts keep a valid `tickTime` or timeout from conflicting with a default.
     let file = format!("dataDir=/\nminSessionTimeout=1\nmaxSessionTimeout={}\n{line}", i32::MAX);
     Config::parse(None, file.as_bytes(), &JavaFlags::default(), None).is_err()
 }

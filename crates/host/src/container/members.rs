@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// The lines for the list of members. All valid lists must describe the same ensemble.
 pub(super) fn lines(variables: &SetVariables, chosen: Vendor, remarks: &mut Remarks) -> Vec<Assignment> {
     let mut first: Option<(&str, Vec<Assignment>)> = None;
-    for variable in variables.meaning(Meaning::Servers) {
+    for variable in variables.with_meaning(Meaning::Servers) {
         let Some(texts) = parse(variable) else {
             report_invalid(variable, chosen, remarks);
             continue;
@@ -21,7 +21,7 @@ pub(super) fn lines(variables: &SetVariables, chosen: Vendor, remarks: &mut Rema
         match &first {
             None => first = Some((&variable.name, lines)),
             Some((_, earlier)) if are_same_ensemble(earlier, &lines) => {}
-            Some((name, _)) => remarks.disagree(name, &variable.name, "the members of the ensemble"),
+            Some((name, _)) => remarks.refuse_conflict(name, &variable.name, "the members of the ensemble"),
         }
     }
     first.map(|(_, lines)| lines).unwrap_or_default()
@@ -35,6 +35,7 @@ fn entries(variable: &SetVariable) -> impl Iterator<Item = &str> {
 fn parse(variable: &SetVariable) -> Option<Vec<String>> {
     if variable.vendors == [Vendor::Official] {
         let words = || variable.value.split_ascii_whitespace();
+        // The image copies any words into `zoo.cfg`. Only a list such as `server1=HOST:1:2` is a mistake.
         let is_misspelt = |word: &str| word.split_once('=').is_some_and(|(_, value)| is_address(value));
         let is_valid = words().any(|word| word.starts_with("server.")) || !words().any(is_misspelt);
         return is_valid.then(|| words().map(str::to_owned).collect());
@@ -109,20 +110,21 @@ pub(super) fn id(
 ) -> String {
     // With a single server line, only the official image's id counts. The other images write no such line.
     let applies = |variable: &&SetVariable| server_count != 1 || variable.vendors == [Vendor::Official];
-    let named: Vec<_> = variables.meaning(Meaning::ServerId).filter(applies).collect();
+    let named: Vec<_> = variables.with_meaning(Meaning::ServerId).filter(applies).collect();
     let id = stored.or(named.first().map(|variable| &*variable.value)).unwrap_or("1");
     if server_count < 2 {
         return id.to_owned();
     }
     let has_members = |list: &&SetVariable| parse(list).is_some_and(|lines| lines.len() > 1);
-    let list_vendor = variables.meaning(Meaning::Servers).find(has_members).map(|list| list.vendors[0]);
+    let list_vendor = variables.with_meaning(Meaning::Servers).find(has_members).map(|list| list.vendors[0]);
     if named.is_empty() && stored.is_none() && list_vendor == Some(Vendor::Confluent) {
         remarks.refuse("ZOOKEEPER_SERVERS needs ZOOKEEPER_SERVER_ID.".to_owned());
     }
     for SetVariable { name, value, vendors, .. } in named.iter().filter(|variable| variable.value != id) {
         if stored.is_none() {
-            remarks.disagree(&named[0].name, name, "the id of this server");
+            remarks.refuse_conflict(&named[0].name, name, "the id of this server");
         } else if list_vendor == Some(vendors[0]) && vendors[0] != Vendor::Official {
+            // The official image keeps an existing `myid`, so only the others' users expect the variable to win.
             remarks.refuse(format!(
                 "{name} is {value}, but the file myid has another id. Mount this server's own volume, or \
                  correct {name}."

@@ -28,8 +28,8 @@ pub(super) fn check(variables: &SetVariables, merged: &mut Assignments, remarks:
                 (GuardedKey::named(key), format!("Write {known}"))
             }
             Some((known, Meaning::Feature(_))) => {
-                if access::names_access(known)
-                    && keys::meaning(value) == Some(true)
+                if access::suggests_access(known)
+                    && keys::suggested_boolean(value) == Some(true)
                     && !variables.is_on(known)
                 {
                     refuse(name, &format!("Write {known}"), remarks);
@@ -42,7 +42,7 @@ pub(super) fn check(variables: &SetVariables, merged: &mut Assignments, remarks:
                 (key, format!("Set {} in ZOO_CFG_EXTRA", key.map_or("", |key| key.name)))
             }
         };
-        let Some(key) = key.filter(|key| key.is_missed(&settings, value)) else { continue };
+        let Some(key) = key.filter(|key| key.is_wanted_but_off(&settings, value)) else { continue };
         match key.safe_value() {
             Some(value) => {
                 let line = format!("{}={value}", key.name);

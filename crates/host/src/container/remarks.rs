@@ -37,7 +37,7 @@ impl Remarks {
     }
 
     /// Refuses the start, because two variables contradict each other.
-    pub(super) fn disagree(&mut self, one: impl Display, other: impl Display, subject: &str) {
+    pub(super) fn refuse_conflict(&mut self, one: impl Display, other: impl Display, subject: &str) {
         self.refuse(format!("{one} and {other} disagree on {subject}. Remove the one that does not apply."));
     }
 }

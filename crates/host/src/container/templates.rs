@@ -30,7 +30,7 @@ pub(super) fn lines(vendors: &[Vendor], files: &ContainerFiles, remarks: &mut Re
             let is_computed = open_blocks > 0 || text.contains("{{");
             // Bitnami's image overwrites the keys for which it has a default.
             let is_default = vendor
-                .default(&line.key)
+                .default_for(&line.key)
                 .is_some_and(|value| vendor == Vendor::Bitnami || value == line.value);
             if is_computed {
                 report_computed(&line, vendor, remarks);
@@ -61,7 +61,7 @@ fn report_computed(line: &Assignment, vendor: Vendor, remarks: &mut Remarks) {
     match access::concern(key, "") {
         // The image's own template computes these lines from variables that have rows.
         Concern::Members => {}
-        _ if vendor.default(key).is_some() => {}
+        _ if vendor.default_for(key).is_some() => {}
         Concern::Restriction => remarks.refuse(format!(
             "{source} computes {key}, which restricts access, but zkfast runs no templates. Move the line to \
              ZOO_CFG_EXTRA."

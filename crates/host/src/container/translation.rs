@@ -72,6 +72,7 @@ impl Translation {
 
     /// Adds the translated Java flags to `environment`, from which the server reads its flags.
     pub(super) fn add_flags(&self, environment: &mut Environment) {
+        // The JAAS file from Bitnami's variables wins over one that a Java flag names.
         if self.merged.get(JAAS_KEY).is_some_and(|flag| matches!(flag.form, SettingForm::DefaultFlag(_))) {
             environment.overridden_flag = Some(JAAS_KEY);
             // A health check does not pass through the entry point.

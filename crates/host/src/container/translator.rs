@@ -36,6 +36,7 @@ pub(super) fn translate(environment: &Environment, files: &ContainerFiles) -> Tr
     // Apply the rows of all images. A line overrides a flag.
     let mut all: Vec<_> = jaas_file.flag(&logins).into_iter().collect();
     all.extend(meanings::flags(environment, &variables));
+    // An existing `zoo.cfg` replaces the lines, and then the flags that they overrode are needed again.
     let flags = Assignments::merge(&all, &choice, &mut Remarks::default());
     all.extend(templates::lines(&choice.candidates, files, &mut line_remarks));
     all.extend(members::lines(&variables, choice.vendor, &mut line_remarks));
@@ -56,7 +57,8 @@ pub(super) fn translate(environment: &Environment, files: &ContainerFiles) -> Tr
     add_defaults(&mut merged, choice.vendor);
     misspelt::check(&variables, &mut merged, &mut line_remarks);
 
-    let other_file = existing.as_ref().filter(|file| !file.was_written_from(&merged));
+    // A `zoo.cfg` that these variables have not produced takes precedence over them.
+    let other_file = existing.as_ref().filter(|file| !file.was_generated_from(&merged));
     match other_file {
         Some(file) => file.replace_lines(&mut merged, &flags, choice.vendor, &mut remarks),
         None => remarks.append(line_remarks),
@@ -68,12 +70,15 @@ pub(super) fn translate(environment: &Environment, files: &ContainerFiles) -> Tr
         directories,
         is_first_server: server_count < 2 || server_id == "1",
         server_id,
-        log_level: variables.meaning(Meaning::LogLevel).next().map(|level| level.value.to_lowercase()),
+        log_level: variables.with_meaning(Meaning::LogLevel).next().map(|level| level.value.to_lowercase()),
         logins,
         is_jaas_file_mounted: jaas_file.is_from_user(),
         jaas_file: jaas_file.path.into(),
         merged,
-        flag_variables: variables.meaning(Meaning::Flags).map(|variable| variable.name.clone()).collect(),
+        flag_variables: variables
+            .with_meaning(Meaning::Flags)
+            .map(|variable| variable.name.clone())
+            .collect(),
     }
 }
 
@@ -95,7 +100,7 @@ fn directories(
         remarks.warn(format!("zoo.cfg names the empty directory {used_data}, although {old} has data."));
     }
     let prepared = |used: &str, line: &Assignment, variable: &str| {
-        let is_from_variable = used == line.value && !line.is_direct && used.is_ascii();
+        let is_from_variable = used == line.value && !line.is_for_any_image && used.is_ascii();
         let named = search.environment.path(variable);
         match is_from_variable || volumes::image_owner(used).is_some() {
             true => used.into(),
@@ -117,7 +122,8 @@ fn stored_id(files: &ContainerFiles, directories: &ServerDirectories) -> Option<
 
 /// Without a list of members, the official image writes a line for one server.
 fn add_default_server(merged: &mut Assignments, variables: &SetVariables, chosen: Vendor) {
-    let has_list = variables.has_official_server_list() || merged.servers().any(|line| !line.is_direct);
+    let has_list =
+        variables.has_official_server_list() || merged.servers().any(|line| !line.is_for_any_image);
     let needs_line =
         merged.get("standaloneEnabled").is_some_and(|line| line.value.eq_ignore_ascii_case("false"));
     if !has_list && (chosen == Vendor::Official || needs_line) {
@@ -148,7 +154,7 @@ fn add_defaults(merged: &mut Assignments, chosen: Vendor) {
             _ => true,
         };
         if applies {
-            merged.put_if_unset(Assignment::default(chosen, key, value));
+            merged.put_if_unset(Assignment::image_default(chosen, key, value));
         }
     }
 }

@@ -43,11 +43,13 @@ impl SetVariables {
     pub(super) fn read(environment: &Environment, files: &ContainerFiles, remarks: &mut Remarks) -> Self {
         let (mut found, mut unknown) = (Vec::new(), Vec::new());
         for (name, value) in environment.texts() {
+            // `JVMFLAGS` has a row only for `JVMFLAGS_FILE`. The server reads the variable itself.
             if value.is_empty() || name == "JVMFLAGS" || is_service_link(name, &value) {
                 continue;
             }
-            let plain_name = name.strip_suffix("_FILE").filter(|plain| rows_of(plain).next().is_some());
-            let rows: Vec<_> = rows_of(plain_name.unwrap_or(name)).collect();
+            let name_without_file =
+                name.strip_suffix("_FILE").filter(|plain| rows_of(plain).next().is_some());
+            let rows: Vec<_> = rows_of(name_without_file.unwrap_or(name)).collect();
             let Some(&(position, vendor, row)) = rows.first() else {
                 if name.starts_with("ZOO_") || name.starts_with("ZOOKEEPER_") {
                     warn_of_unknown(name, remarks);
@@ -55,7 +57,7 @@ impl SetVariables {
                 }
                 continue;
             };
-            let value = match plain_name.map(|_| files.read(&value)) {
+            let value = match name_without_file.map(|_| files.read(&value)) {
                 None => value,
                 Some(Ok(bytes)) => encoding::text(&bytes).to_string(),
                 Some(Err(error)) => {
@@ -77,11 +79,13 @@ impl SetVariables {
                 let has_lines = value.is_empty() || value.contains('=');
                 vendors = vec![if has_lines { Vendor::Official } else { Vendor::Bitnami }];
             }
-            let order = (row.meaning == Meaning::Lines, position, plain_name.is_some());
+            // The variables apply in the order of the tables, and `ZOO_CFG_EXTRA` last.
+            let order = (row.meaning == Meaning::Lines, position, name_without_file.is_some());
             found.push((order, SetVariable { name: name.to_owned(), value, row, vendors }));
         }
         found.sort_by_key(|(order, _)| *order);
         let mut variables: Vec<_> = found.into_iter().map(|(_, variable)| variable).collect();
+        // `NAME_FILE` replaces `NAME`.
         variables.retain(|variable| environment.get(&format!("{}_FILE", variable.name)).is_none());
         Self { known: variables, unknown }
     }
@@ -91,7 +95,7 @@ impl SetVariables {
     }
 
     /// The variables whose rows have this meaning.
-    pub(super) fn meaning(&self, meaning: Meaning) -> impl Iterator<Item = &SetVariable> {
+    pub(super) fn with_meaning(&self, meaning: Meaning) -> impl Iterator<Item = &SetVariable> {
         self.iter().filter(move |variable| variable.row.meaning == meaning)
     }
 
@@ -110,7 +114,7 @@ impl SetVariables {
     }
 
     /// A variable that only this image reads.
-    pub(super) fn only_of(&self, vendor: Vendor) -> Option<&SetVariable> {
+    pub(super) fn exclusive_to(&self, vendor: Vendor) -> Option<&SetVariable> {
         let identifies_image = |variable: &&SetVariable| match variable.row.meaning {
             // People set these for any image.
             Meaning::LogLevel | Meaning::Ignored(_) | Meaning::Untranslated => false,
@@ -148,7 +152,7 @@ fn is_service_link(name: &str, value: &str) -> bool {
 }
 
 fn warn_of_unknown(name: &str, remarks: &mut Remarks) {
-    let consequence = if access::names_access(name) { ", so it restricts no access" } else { "" };
+    let consequence = if access::suggests_access(name) { ", so it restricts no access" } else { "" };
     let reason = format!("no ZooKeeper image reads it{consequence}. Put lines of zoo.cfg into ZOO_CFG_EXTRA");
     remarks.ignore(name, reason);
 }

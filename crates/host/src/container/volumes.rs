@@ -27,7 +27,7 @@ pub(super) fn image_owner(dir: &str) -> Option<(u32, u32)> {
 
 /// The image's default for `dataDir` or `dataLogDir`.
 pub(super) fn default_dir(vendor: Vendor, key: &str) -> &'static str {
-    vendor.default(key).expect("each table has both directories")
+    vendor.default_for(key).expect("each table has both directories")
 }
 
 fn is_same(one: &str, other: &str) -> bool {
@@ -73,7 +73,7 @@ impl VolumeSearch<'_> {
                     Vendor::ALL.into_iter().find(|vendor| self.files.has_logs(default_dir(*vendor, LOGS)));
                 let mut preferred = self.choice.candidates.iter().copied().chain(Vendor::ALL);
                 return with_logs
-                    .or_else(|| preferred.find(|vendor| self.is_mounted(*vendor)))
+                    .or_else(|| preferred.find(|vendor| self.has_usable_volume(*vendor)))
                     .unwrap_or(Official);
             }
             [_] => {}
@@ -90,7 +90,8 @@ impl VolumeSearch<'_> {
         used[0]
     }
 
-    fn is_mounted(&self, vendor: Vendor) -> bool {
+    /// Whether a new server can keep its data on a volume in this image's data directory.
+    fn has_usable_volume(&self, vendor: Vendor) -> bool {
         let (files, dir) = (self.files, default_dir(vendor, DATA));
         let is_candidate = self.choice.candidates.contains(&vendor);
         let has_volume = match vendor {
@@ -104,6 +105,7 @@ impl VolumeSearch<'_> {
     /// The first of the possible log directories that has logs, or else the first.
     fn logs(&self, data: &Assignment, named: Option<&Assignment>, remarks: &mut Remarks) -> Assignment {
         let mut possible = self.possible_logs(data, named);
+        // If a variable names an empty data directory, logs elsewhere belong to other data.
         let may_have_logs = self.files.has_data(&data.value) || data.vendors.is_empty();
         let used = possible.iter().position(|logs| may_have_logs && self.files.has_logs(&logs.value));
         let logs = possible.swap_remove(used.unwrap_or(0));
@@ -117,33 +119,38 @@ impl VolumeSearch<'_> {
     /// `dataLogDir`.
     fn possible_logs(&self, data: &Assignment, named: Option<&Assignment>) -> Vec<Assignment> {
         let files = self.files;
-        let layout = Vendor::ALL.into_iter().find(|vendor| is_same(default_dir(*vendor, DATA), &data.value));
+        // The image whose default data directory is in use.
+        let data_image =
+            Vendor::ALL.into_iter().find(|vendor| is_same(default_dir(*vendor, DATA), &data.value));
         let in_data = Assignment { key: LOGS.to_owned(), ..data.clone() }.with_value(data.value.clone());
         let official = Assignment::from_table(Official, LOGS);
         let mut possible: Vec<_> = named.into_iter().cloned().collect();
         // Our Dockerfile sets ZOO_DATA_LOG_DIR=/datalog, but the user may have set the same value on purpose.
         // Bitnami's Helm chart sets it to an empty value.
         let is_preset = named.is_none() && self.environment.get("ZOO_DATA_LOG_DIR").is_some();
-        let datalog_has_other_owner = layout != Some(Official) && files.has_data(default_dir(Official, DATA));
-        let is_meant = match layout {
+        let datalog_is_for_other_data =
+            data_image != Some(Official) && files.has_data(default_dir(Official, DATA));
+        // With another image's data directory, /datalog counts only if it is mounted, or a variable of the
+        // chosen image names the data directory.
+        let is_meant = match data_image {
             None | Some(Official) => true,
-            Some(_) if datalog_has_other_owner => false,
+            Some(_) if datalog_is_for_other_data => false,
             Some(_) => files.is_persistent(&official.value) || data.vendors == [self.choice.vendor],
         };
         if is_preset && is_meant {
             possible.push(official.clone());
         }
-        if layout == Some(Confluent) {
+        if data_image == Some(Confluent) {
             let own = Assignment::from_table(Confluent, LOGS);
             // If only the data directory is mounted, a new log goes there, so that it outlives the container.
             possible.push(own.clone().with_value(format!("{}/log", default_dir(Confluent, DATA))));
             if files.is_dir(&own.value) || files.is_mount_point(CONFLUENT_ROOT) {
-                let is_named = named.is_some_and(|named| named.belongs_to(self.choice.vendor));
+                let is_named = named.is_some_and(|named| named.applies_in(self.choice.vendor));
                 possible.insert(usize::from(is_named), own);
             }
         }
         possible.push(in_data);
-        if !datalog_has_other_owner {
+        if !datalog_is_for_other_data {
             possible.push(official);
         }
         possible

@@ -1,7 +1,7 @@
 //! Rates the risk of server flags in a variable that zkfast does not read, such as `JAVA_OPTS`.
 
 use super::comparison::{SwitchRisk, risk_of_losing};
-use crate::container::access::{Concern, concern, names_access};
+use crate::container::access::{Concern, concern, suggests_access};
 use zkfast_config::JavaFlags;
 
 /// The risk and a message for each such variable. No message contains a value.
@@ -40,7 +40,7 @@ impl FlagLoss {
         match concern(key, value) {
             // The flag only spells out the default.
             Concern::Neutral => Self::Tuning,
-            Concern::Restriction | Concern::Tuning if names_access(key) && !key.starts_with("admin.") => {
+            Concern::Restriction | Concern::Tuning if suggests_access(key) && !key.starts_with("admin.") => {
                 Self::Authentication
             }
             _ if risk_of_losing(key, value) == SwitchRisk::AccessOrData => Self::AccessOrData,

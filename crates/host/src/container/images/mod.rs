@@ -29,7 +29,7 @@ impl Vendor {
     }
 
     /// The image's default for a key of `zoo.cfg`.
-    pub(super) fn default(self, key: &str) -> Option<&'static str> {
+    pub(super) fn default_for(self, key: &str) -> Option<&'static str> {
         let mut lines = self.rows().iter().filter_map(VariableRow::default_line);
         lines.find(|line| line.0 == key).map(|line| line.1)
     }
