@@ -39,6 +39,7 @@ pub fn logins(cfg: &Config) -> Result<Option<Logins>, ConfigError> {
             None
         }
         None => None,
+        // The JAAS file may be meant only for the logins between servers.
         Some((_, Ok(jaas))) if lacks_section(jaas, section) && !cfg.sasl.has_scheme => None,
         Some(_) => {
             prepare(&cfg.sasl).inspect_err(|error| log::error!("No client can log in by SASL: {error}")).ok()

@@ -22,6 +22,7 @@ pub struct EffectiveValue {
 /// The settings of `cfg`, by key.
 pub fn values(cfg: &Config) -> Vec<EffectiveValue> {
     let (settings, used) = (&cfg.reading.settings, &cfg.reading.report.used);
+    // By key. A setting without effect has a suffix there, so that it does not replace the value in effect.
     let mut values = BTreeMap::new();
     let mut add = |name: String, key: &str, value: &str, source: String, is_minor: bool| {
         let (shown, value) = (key_without_secret(key).into_owned(), without_secret(key, value).to_owned());

@@ -44,6 +44,7 @@ impl Config {
             for warning in
                 self.reading.report.warnings.iter().filter(|warning| warning.key.as_ref() == Some(key))
             {
+                // A typo fails the reload. So does a bad value of a key that would be applied now.
                 if warning.typo().is_some() || !needs_restart && warning.kind != WarningKind::Repeat {
                     let what = "a start would warn about a changed line";
                     return Err(self.reading.settings.with_file(ConfigError::new(what, &warning.text)));

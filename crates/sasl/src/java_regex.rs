@@ -28,6 +28,7 @@ fn translate(pattern: &str) -> Option<String> {
                 if flags.contains('U') {
                     return None;
                 }
+                // Rust lacks `d`, and needs no `u`. A group that had only those flags is dropped.
                 let kept = flags.replace(['d', 'u'], "");
                 if flags.is_empty() || !kept.is_empty() || chars.next_if_eq(&')').is_none() {
                     out += &format!("(?{kept}");

@@ -124,7 +124,7 @@ impl Rule {
         let Some(Replacement { old, new, is_everywhere }) = replace.as_deref() else { return Some(name) };
         let new =
             |groups: &Captures<'_, str>| java_regex::replacement(new, old, Some(groups)).unwrap_or_default();
-        // A pattern that exceeds the backtracking limit counts as not matching.
+        // A count of 0 replaces all matches. A pattern that exceeds the backtracking limit matches nothing.
         Some(old.try_replacen(&name, usize::from(!is_everywhere), new).ok()?.into_owned())
     }
 }

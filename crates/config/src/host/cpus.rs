@@ -27,7 +27,7 @@ pub enum Pinning {
     /// has more. They were then assigned by a CPU set of systemd, Docker or Kubernetes, or by `taskset`. A
     /// set of isolated CPUs is dedicated too, whatever its size.
     #[default]
-    Owned,
+    IfDedicated,
     /// Always pin: the operator declares the CPUs dedicated.
     Always,
     /// Never pin: the operator declares the CPUs shared.
@@ -37,9 +37,11 @@ pub enum Pinning {
 /// The facts that decide whether cores are pinned.
 #[derive(Clone, Debug)]
 pub struct HostCpus {
+    /// The CPUs of the affinity mask.
     allowed: Vec<usize>,
     /// The allowed CPUs that `isolcpus` names. The scheduler moves no thread to or from such a CPU.
     isolated: Vec<usize>,
+    /// The numbers of [`usable_cpus`], and of the machine's online CPUs.
     usable: usize,
     online: usize,
 }
@@ -62,7 +64,7 @@ impl HostCpus {
     pub fn pins(&self, cores: usize, pinning: Pinning) -> bool {
         let is_assigned = self.allowed.len() == cores && self.usable == cores && self.online > cores;
         match pinning {
-            Pinning::Owned => is_assigned || self.isolated.len() == self.allowed.len(),
+            Pinning::IfDedicated => is_assigned || self.isolated.len() == self.allowed.len(),
             Pinning::Always => true,
             Pinning::Never => false,
         }
@@ -107,20 +109,20 @@ mod tests {
     /// that were isolated for another program.
     #[test]
     fn cores_on_isolated_cpus_are_pinned_or_reported() {
-        use Pinning::{Always, Never, Owned};
+        use Pinning::{Always, IfDedicated, Never};
         // On a machine with 16 CPUs: allowed, isolated, cores, option; then pinned, and reported.
         for (allowed, isolated, cores, pinning, pins, reported) in [
-            ("0-15", "", 8, Owned, false, ""),
-            ("0-15", "", 16, Owned, false, ""),
-            ("4-7", "", 4, Owned, true, ""),
-            ("4-15", "", 8, Owned, false, ""),
-            ("4-15", "4-15", 8, Owned, true, ""),
+            ("0-15", "", 8, IfDedicated, false, ""),
+            ("0-15", "", 16, IfDedicated, false, ""),
+            ("4-7", "", 4, IfDedicated, true, ""),
+            ("4-15", "", 8, IfDedicated, false, ""),
+            ("4-15", "4-15", 8, IfDedicated, true, ""),
             ("4-15", "4-15", 8, Never, false, "4-15"),
             ("4", "4", 2, Never, false, ""),
-            ("0-15", "4-15", 8, Owned, false, "4-15"),
+            ("0-15", "4-15", 8, IfDedicated, false, "4-15"),
             ("0-15", "4-15", 8, Always, true, ""),
-            ("2-5", "4-5", 4, Owned, true, ""),
-            ("2-5", "4-5", 3, Owned, false, "4-5"),
+            ("2-5", "4-5", 4, IfDedicated, true, ""),
+            ("2-5", "4-5", 3, IfDedicated, false, "4-5"),
         ] {
             let (allowed, isolated) = (parse_list(allowed), parse_list(isolated));
             let host = HostCpus { usable: allowed.len(), online: 16, allowed, isolated };

@@ -21,7 +21,9 @@ pub struct ClientKeys {
     pub verifies_host: bool,
     /// The JAAS file and `krb5.conf`.
     pub sasl: SaslKeys,
+    /// `zookeeper.sasl.client`: whether the client logs in by SASL.
     logs_in: bool,
+    /// `zookeeper.sasl.clientconfig`: the name of its JAAS section.
     section: Option<String>,
     /// The servers' Kerberos principal; `_HOST` stands for each server's host.
     pub service_principal: String,

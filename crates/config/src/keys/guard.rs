@@ -7,7 +7,7 @@
 //! | The mistyped setting | Result |
 //! |---|---|
 //! | clearly requests no protection, concerns an unused port, or its protection is on anyway | a warning |
-//! | cannot lock out a client, and has one safe reading | it is obeyed, with a warning |
+//! | cannot lock out a client (`spares_clients`), and has one safe reading | it is obeyed, with a warning |
 //! | any other | the configuration is refused |
 //!
 //! A guess that locks out clients would stop applications that run today, so the operator has to decide.
@@ -113,7 +113,7 @@ impl GuardedKey {
         match self.guard {
             // Between servers, host names are verified strictly only if a key asks for it.
             Guard::Switch(true) if self.name.starts_with(tls::QUORUM_PREFIX) => settings.is_true(self.name),
-            Guard::Switch(protecting) => self.switch(settings) == protecting,
+            Guard::Switch(protecting) => self.parsed_switch(settings) == protecting,
             // Without this key, the AdminServer listens on loopback.
             Guard::Address if self.name == admin::HOST.name => settings.text(self.name).is_none_or(restricts),
             Guard::Address | Guard::Limit | Guard::Permit => settings.text(self.name).is_some_and(restricts),
@@ -121,7 +121,7 @@ impl GuardedKey {
     }
 
     /// The value that the row's parser gives a switch.
-    fn switch(self, settings: &Settings) -> bool {
+    fn parsed_switch(self, settings: &Settings) -> bool {
         let reader = KeyReader::new(settings);
         (self.row.validate)(&reader, self.name);
         reader.into_report().used.get(self.name).map_or(settings.is_true(self.name), |used| used == "true")
@@ -149,7 +149,7 @@ impl GuardedKey {
         match self.guard {
             Guard::Switch(_) if text.to_ascii_lowercase().parse::<bool>().is_ok() => Verdict::Keep,
             Guard::Switch(protecting) => {
-                let parsed = self.switch(settings);
+                let parsed = self.parsed_switch(settings);
                 if parsed == protecting
                     || suggested_boolean(text) == Some(parsed)
                     || !self.is_in_use(settings)

@@ -29,6 +29,7 @@ rows! {
 /// The settings of the transaction log and of snapshots.
 #[derive(Clone, Debug)]
 pub struct StorageKeys {
+    /// `datadir.autocreate`.
     pub create_data_dir: bool,
     /// `db.autocreate`: a member without data starts a new database, even without a file `initialize`.
     pub create_database: bool,
@@ -51,7 +52,9 @@ pub struct StorageKeys {
     /// `snapshot.trust.empty`: start without any snapshot beside existing logs.
     pub trust_empty_snapshot: bool,
     pub snapshot_method: SnapshotMethod,
+    /// `digest.enabled`: the tree has a digest, with which members compare their data.
     pub digest_enabled: bool,
+    /// `autoRepair`: a member replaces damaged files by its leader's snapshot.
     pub auto_repair: bool,
 }
 

@@ -53,6 +53,7 @@ pub struct JavaFlags {
     /// The words that define no property, in order.
     options: Vec<Flag>,
     warnings: Vec<String>,
+    /// A message and the flags, for each variable that holds server flags and that zkfast does not read.
     unread: Vec<(String, Vec<String>)>,
 }
 
@@ -67,7 +68,12 @@ impl JavaFlags {
         Self::with_variable(environment, "CLIENT_JVMFLAGS", &[])
     }
 
-    fn with_variable(environment: &Environment, own_flags: &str, image_flags: &[(String, String)]) -> Self {
+    /// `role_variable` is `SERVER_JVMFLAGS` or `CLIENT_JVMFLAGS`.
+    fn with_variable(
+        environment: &Environment,
+        role_variable: &str,
+        image_flags: &[(String, String)],
+    ) -> Self {
         let mut flags = Self { warnings: environment.warnings().to_vec(), ..Self::default() };
         let mut read_variables = Vec::new();
         // In the container image. These texts already lack the flags that another variable overrides.
@@ -96,7 +102,7 @@ impl JavaFlags {
             let words = |_: &str| vec!["-Dzookeeper.datadir.autocreate=false".to_owned()];
             add_variable("ZOO_DATADIR_AUTOCREATE_DISABLE", words);
         }
-        add_variable(own_flags, plain_words);
+        add_variable(role_variable, plain_words);
         add_variable("JVMFLAGS", plain_words);
         add_variable("_JAVA_OPTIONS", quoted_words);
         flags.find_unread(environment, &read_variables);
@@ -105,7 +111,7 @@ impl JavaFlags {
 
     /// Notes each variable that holds flags for a server, but is not among the `read_variables`.
     fn find_unread(&mut self, environment: &Environment, read_variables: &[&str]) {
-        let others = environment.others(read_variables);
+        let others = environment.variables_except(read_variables);
         for (name, file, value) in others.filter(|(name, ..)| !name.contains("CLIENT")) {
             let mut words = quoted_words(&value);
             let files = words.iter().filter_map(|word| option_file(word)).filter(|file| {
@@ -135,7 +141,7 @@ impl JavaFlags {
         let Some((name, value)) = word.strip_prefix("-D").and_then(|flag| flag.split_once('=')) else {
             return false;
         };
-        let matters = match name.strip_prefix("zookeeper.") {
+        let affects_apache = match name.strip_prefix("zookeeper.") {
             Some(key) if key == keys::FRAME_LIMIT || keys::in_java(key).is_some() => false,
             // A line overrides the flag in Apache too.
             Some(key) if environment.lines.contains_key(key) => false,
@@ -148,7 +154,7 @@ impl JavaFlags {
         let line = environment.lines.get(name).map(String::as_str).filter(|_| name == keys::FRAME_LIMIT);
         // `check` makes a relative path absolute when it copies a flag.
         let is_same = |own: &str| own == value || !value.is_empty() && Path::new(own).ends_with(value);
-        matters && !self.get(name).or(line).is_some_and(is_same)
+        affects_apache && !self.get(name).or(line).is_some_and(is_same)
     }
 
     /// The same flags, with only those properties whose name and value pass `is_kept`.

@@ -110,8 +110,8 @@ fn execute(words: &[Word<'_>], variables: &mut BTreeMap<String, String>) -> bool
     }
     for word in rest {
         // Each assignment sees the earlier ones, unless they are arguments of a command.
-        let again = Reader { rest: word.raw, line: 0, nesting: 0 }.word(variables);
-        let Some((name, appends, value)) = (if is_export { word } else { &again }).assignment() else {
+        let reexpanded = Reader { rest: word.raw, line: 0, nesting: 0 }.word(variables);
+        let Some((name, appends, value)) = (if is_export { word } else { &reexpanded }).assignment() else {
             continue;
         };
         let before = if appends { variables.get(name).cloned().unwrap_or_default() } else { String::new() };

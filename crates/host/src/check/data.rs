@@ -134,7 +134,7 @@ fn valid_files(state: &RecoveredState) -> Option<Diagnosis> {
 fn read_only_torn_log(state: &RecoveredState) -> Option<Diagnosis> {
     let is_denied =
         |log: &&PathBuf| rustix::fs::access(log.as_path(), Access::WRITE_OK) == Err(Errno::ACCESS);
-    let log = state.cut_logs.iter().find(is_denied)?;
+    let log = state.truncated_logs.iter().find(is_denied)?;
     Some(Diagnosis::error(
         "data",
         format!(

@@ -140,7 +140,7 @@ fn examine_in(
         .extend(service.iter().flat_map(|service| service.examine(config, &cfg, &values, apache.is_some())));
     if let Some(apache) = &apache {
         findings.extend(apache.compare(config, &flags, arguments, options.as_ref().ok()));
-        findings.extend(apache.log_move(config, service.is_none().then_some(&daemon.output)));
+        findings.extend(apache.changed_log_location(config, service.is_none().then_some(&daemon.output)));
         findings.extend(service::unsuitable_directories(&cfg, service.is_some()));
     } else if running.is_none() {
         findings.extend(switch_data::absent_apache(&cfg));
@@ -152,9 +152,10 @@ fn examine_in(
     match options {
         Ok(options) => {
             findings.extend(
-                apache
-                    .as_ref()
-                    .map_or_else(|| hosts.check_ports(&options, running), |apache| vec![apache.ports()]),
+                apache.as_ref().map_or_else(
+                    || hosts.check_ports(&options, running),
+                    |apache| vec![apache.ports_finding()],
+                ),
             );
             findings.extend(
                 options.notice.iter().map(|notice| Diagnosis::warning("CPU", notice, "Lower --cores.")),
@@ -164,7 +165,7 @@ fn examine_in(
         }
         Err(error) => {
             let refusal = Diagnosis::refusal("zoo.cfg", error);
-            findings.push(if has_role { refusal } else { hosts.with_own_id(&cfg, refusal) });
+            findings.push(if has_role { refusal } else { hosts.with_myid_fix(&cfg, refusal) });
             findings.extend(resources::examine(&cfg, 1, Pinning::default()));
         }
     }
@@ -203,7 +204,7 @@ fn examine_in(
         let is_purged = purges_by_default || cfg.purging.interval.is_some();
         findings.extend(production::examine(&cfg, &security, is_purged));
     }
-    running::confirm(&mut findings, &cfg.data_dir);
+    running::merge_server_findings(&mut findings, &cfg.data_dir);
     (values, findings)
 }
 

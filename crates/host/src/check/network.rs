@@ -87,7 +87,7 @@ impl Hosts {
     }
 
     /// If `myid` is the cause of the refusal, adds the id that this host should have.
-    pub(super) fn with_own_id(&self, cfg: &Config, refusal: Diagnosis) -> Diagnosis {
+    pub(super) fn with_myid_fix(&self, cfg: &Config, refusal: Diagnosis) -> Diagnosis {
         let is_wrong = match my_id::read(&cfg.data_dir) {
             Ok(Some(id)) if cfg.tree.extended_types && !EXTENDED_TYPES_IDS.contains(&id.0) => true,
             Ok(Some(id)) if cfg.ensemble.member(id).is_some() => return refusal,

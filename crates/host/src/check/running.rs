@@ -61,7 +61,7 @@ pub(super) fn unread_variables(flags: &JavaFlags) -> Vec<Diagnosis> {
 /// Runs in `check`, and replaces its "ok" findings on the [`TOPICS`] by those of the running server. Without
 /// a server, the items of the production checklist become "unknown". The other findings stay, because a start
 /// from this shell would have the same limits.
-pub(super) fn confirm(findings: &mut Vec<Diagnosis>, data_dir: &Path) {
+pub(super) fn merge_server_findings(findings: &mut Vec<Diagnosis>, data_dir: &Path) {
     let is_unconfirmed =
         |finding: &Diagnosis| finding.severity == Severity::Ok && TOPICS.contains(&finding.topic);
     let wants_checklist = findings.iter().any(|finding| finding.topic == production::TOPIC);

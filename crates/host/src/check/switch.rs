@@ -80,7 +80,7 @@ impl RunningApache {
 
     /// A warning if zkfast would write its log to another directory than Apache. zkfast logs to the file
     /// `output`, or else to the journal.
-    pub(super) fn log_move(&self, config: &Path, output: Option<&PathBuf>) -> Option<Diagnosis> {
+    pub(super) fn changed_log_location(&self, config: &Path, output: Option<&PathBuf>) -> Option<Diagnosis> {
         let process = self.process()?;
         let old = process.directory.join(process.flags.get("zookeeper.log.dir")?).canonicalize().ok()?;
         let (new, fix) = match output {
@@ -105,7 +105,7 @@ impl RunningApache {
     }
 
     /// The finding that replaces the test of whether the ports are free.
-    pub(super) fn ports(&self) -> Diagnosis {
+    pub(super) fn ports_finding(&self) -> Diagnosis {
         Diagnosis::ok("ports", format!("not tried: {} holds them until you replace it", self.name()))
     }
 

@@ -225,7 +225,7 @@ pub(super) fn differences(apache: &RunningApache, cfg: &Config, tree: Option<&Tr
         return vec![Diagnosis::unknown(TOPIC, what, fix)];
     };
     let name = apache.name();
-    if !version.has("3.6.0") {
+    if !version.is_at_least("3.6.0") {
         let what = format!("the answers of {name} were not compared, and a rollback to it is untested");
         return vec![Diagnosis::warning(TOPIC, what, "Upgrade Apache to 3.6 or later first.")];
     }
@@ -269,9 +269,9 @@ impl Versions {
     fn include(self, version: ApacheVersion, has_utf_8: bool) -> bool {
         match self {
             All => true,
-            Before(first) => !version.has(first),
-            Since(first) => version.has(first),
-            Between(first, end) => version.has(first) && !version.has(end),
+            Before(first) => !version.is_at_least(first),
+            Since(first) => version.is_at_least(first),
+            Between(first, end) => version.is_at_least(first) && !version.is_at_least(end),
             WithoutUtf8 => !has_utf_8,
         }
     }

@@ -65,7 +65,7 @@ fn incomplete_history(cfg: &Config, forecast: &StartForecast, digest_mismatches:
         !finding.is_damage && finding.path.file_name().and_then(|name| log_zxid(name.to_str()?)).is_some()
     };
     let has_gap = !cfg.storage.digest_enabled && forecast.findings.iter().any(is_gap);
-    (digest_mismatches > 0 || has_gap || forecast.is_about_logs).then(|| {
+    (digest_mismatches > 0 || has_gap || forecast.is_refused_for_logs).then(|| {
         let what = "the files lead to another tree than the one that wrote them, so a switch or a restart would lose writes";
         let fix = format!("{KEEP_RUNNING} If Apache has logged a digest mismatch, see docs/runbooks.md, \"Data differs\".");
         Diagnosis::error(TOPIC, what, fix)

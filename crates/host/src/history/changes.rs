@@ -87,6 +87,7 @@ impl GroupedChange {
         self.first.1.max(other.first.1).saturating_sub(self.last.1.min(other.last.1))
     }
 
+    /// Extends this line to cover `other` too. Its path becomes the nearest common ancestor of both.
     fn absorb(&mut self, other: &Self) {
         let length = self.path.len();
         while let (None, Some((parent, _))) = (relative(&self.path, &other.path), split(&self.path)) {
@@ -181,6 +182,7 @@ enum GroupRank {
 pub struct ChangeList {
     root: String,
     limit: usize,
+    /// The options `--by` and `--only`: the sessions and the kind that are listed.
     by: Vec<RangeInclusive<SessionId>>,
     only: Option<String>,
     /// The user and the host of each session, as far as they are known.
@@ -190,6 +192,7 @@ pub struct ChangeList {
     opened_ms: HashMap<SessionId, i64>,
     /// The scripts that have not ended, by author and kind.
     scripts: BTreeMap<(Option<String>, Option<&'static str>), ChangeGroup>,
+    /// All sessions that have changed a znode near the subtree. A range of sessions must not span another one.
     writers: BTreeSet<SessionId>,
     /// The existing ephemerals whose creation the logs show.
     ephemerals: HashSet<String>,
@@ -331,6 +334,7 @@ impl ChangeList {
         for mut group in groups {
             let sum = &group.sum;
             let is_one_command = sum.first == sum.last || sum.has_descendants;
+            // Only a step joins a script: the session has run a single command, soon after it was opened.
             if !is_one_command
                 || !self.is_selected(sum)
                 || opened_ms.is_none_or(|ms| sum.first.1.saturating_sub(ms) > STEP_PAUSE_MS_MAX)

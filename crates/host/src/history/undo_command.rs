@@ -68,6 +68,7 @@ impl BulkDeletion {
 /// Builds the undo commands for one `source` of logs and snapshots.
 pub struct Undo {
     pub source: PathBuf,
+    /// This field and the next two become the options `--data-log-dir`, `--server` and `--sessions`.
     pub log_dir: Option<PathBuf>,
     pub server: Option<String>,
     pub session_logs: Vec<PathBuf>,
@@ -99,7 +100,8 @@ impl Undo {
         self.states.iter().rposition(|states| states.contains(&Zxid(line.first.0.0 - 1)))
     }
 
-    /// The command that reverses `line`; `None` if it cannot be undone.
+    /// The command that reverses `line`; `None` if its kind cannot be undone, its znodes are ephemeral or
+    /// under `/zookeeper`, or no single part of the source covers it.
     pub fn command(&self, line: &GroupedChange, accident: &Accident<'_>) -> Option<String> {
         if line.kind.is_some_and(|kind| !KINDS.contains(&kind))
             || line.is_ephemeral

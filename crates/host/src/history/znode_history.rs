@@ -99,9 +99,11 @@ struct StoredZnode {
 #[derive(Serialize)]
 pub struct ZnodeHistory {
     changes: Vec<ZnodeChange>,
+    /// The znode before the oldest change, if a snapshot has it.
     base: Option<PastZnode>,
     searched_from: Option<SearchStart>,
     gap: Option<String>,
+    /// The value of `through` for the next older page.
     next: Option<String>,
     history_command: String,
 }
@@ -112,10 +114,12 @@ struct ZnodeChange {
     time: i64,
     action: &'static str,
     who: String,
+    /// The id of the server that created the session, if the user is unknown here.
     unknown_at: Option<u8>,
     undo: Option<UndoHint>,
     #[serde(flatten)]
     state: Option<PastZnode>,
+    /// The same multi has changed a znode outside this one's subtree.
     is_partial: bool,
 }
 
@@ -183,6 +187,7 @@ impl ZnodeSearch {
             });
             let has_base = is_adjacent && !found.is_full;
             let commands = self.undo_commands(&logs, &decoded, &undo, deadline);
+            // The snapshot is read for the page's base, or for the ACL with which the replay begins.
             let stored = snapshot.filter(|_| has_base || access_to_all.is_none());
             let stored = stored.and_then(|snapshot| self.in_snapshot(snapshot, oldest.zxid, deadline));
 

@@ -38,7 +38,7 @@ pub struct StartForecast {
     /// Why the start fails.
     pub refusal: Option<StartError>,
     /// Whether a new snapshot would end the refusal, because its cause is a damaged or missing log.
-    pub(crate) is_about_logs: bool,
+    pub(crate) is_refused_for_logs: bool,
     /// Why a member starts as recovering.
     pub recovering: Option<String>,
     /// The faults that the start survives.
@@ -56,7 +56,7 @@ pub struct RecoveredState {
     /// The numbers of znodes and of sessions, if the tree was built.
     pub counts: Option<(u64, u64)>,
     /// The logs whose end the start cuts off.
-    pub(crate) cut_logs: Vec<PathBuf>,
+    pub(crate) truncated_logs: Vec<PathBuf>,
 }
 
 impl StartForecast {
@@ -87,7 +87,7 @@ impl StartForecast {
     /// The advice that replaces the refusal's while zkfast still runs on `directory`. Apache takes no lock,
     /// and writes no snapshot when it stops.
     pub fn advice_while_running(&self, directory: &Path) -> Option<&'static str> {
-        let holder = lock::last_holder(directory).filter(|_| self.is_about_logs)?;
+        let holder = lock::last_holder(directory).filter(|_| self.is_refused_for_logs)?;
         lock::is_held_by(directory, holder).then_some(
             "The running server has this data in memory, and an orderly stop writes it to a snapshot. Do not kill \
              it: take a backup with zkfast backup, restart it, and check the disk.",
@@ -105,7 +105,7 @@ impl StartForecast {
         dirs.check(cfg.storage.create_data_dir).map_err(directories::unusable)?;
         directories::check_names(dirs)?;
         known_members::check_standalone(cfg)?;
-        lost_data::check_needed_log(cfg, dirs).inspect_err(|_| self.is_about_logs = true)?;
+        lost_data::check_needed_log(cfg, dirs).inspect_err(|_| self.is_refused_for_logs = true)?;
         let has_role = cfg.server_id.is_some_and(|me| cfg.ensemble.member(me).is_some());
         let ensemble = if has_role { cfg.ensemble_settings() } else { None };
         let is_member = ensemble.is_some();
@@ -120,9 +120,9 @@ impl StartForecast {
             Some(existing) => self.read(&existing, &tree, &options, cfg.storage.force_sync, bytes_max),
             None => Ok(health::empty_state(&tree)),
         };
-        let is_about_logs = matches!(outcome, Err(RecoveryError::Log(_) | RecoveryError::Lost(_)));
+        let is_refused_for_logs = matches!(outcome, Err(RecoveryError::Log(_) | RecoveryError::Lost(_)));
         let (recovered, damage) = health::accept_recovery(outcome, (cfg, is_member), dirs, &tree)
-            .inspect_err(|_| self.is_about_logs = is_about_logs)?;
+            .inspect_err(|_| self.is_refused_for_logs = is_refused_for_logs)?;
         if self.state.is_some() && self.unchecked.is_none() {
             inspect(&recovered.tree);
         }
@@ -133,7 +133,7 @@ impl StartForecast {
         let mut rules = HealthRules::of(cfg, &settings, &members.config.ensemble);
         rules.has_digests &= self.unchecked.is_none();
         let verdict = health::judge((&recovered, damage), dirs, rules, committed)
-            .inspect_err(|_| self.is_about_logs = is_about_logs)?;
+            .inspect_err(|_| self.is_refused_for_logs = is_refused_for_logs)?;
         self.recovering = verdict.cause;
         Ok(())
     }
@@ -153,7 +153,7 @@ impl StartForecast {
         self.findings = plan.findings(dirs);
         self.unchecked = (!has_tree).then(|| too_large(tree_bytes_max));
         let recovered = plan.into_recovered();
-        let cut_logs = recovered.replayed.repairs.iter().filter_map(|repair| match repair {
+        let truncated_logs = recovered.replayed.repairs.iter().filter_map(|repair| match repair {
             Repair::Cut { path, .. } | Repair::Trim { path, .. } => Some(path.clone()),
             Repair::Remove { .. } => None,
         });
@@ -163,7 +163,7 @@ impl StartForecast {
             snapshot: recovered.snapshot.as_ref().map(|used| used.path.clone()),
             last: recovered.last,
             counts: has_tree.then_some(counts),
-            cut_logs: cut_logs.collect(),
+            truncated_logs: truncated_logs.collect(),
         });
         Ok(recovered)
     }

@@ -30,7 +30,7 @@ use zkfast_zab::{Condition, FileFindings, Health, RecoveredHistory, Tail};
 pub struct HealthRules {
     /// Another voter exists, from which this member can be refilled.
     pub has_peers: bool,
-    /// `autoRepair`.
+    /// `autoRepair`: a refill may replace damaged files.
     pub repairs: bool,
     /// `forceSync`. Without it, a log that has lost its end is expected.
     pub is_durable: bool,
@@ -162,7 +162,7 @@ pub struct MemberVerdict {
     pub cause: Option<String>,
 }
 
-/// Judges a member's files. `stored` is its `committedZxid`.
+/// Judges a member's files. `stored_committed` is the zxid in its marker `committedZxid`.
 ///
 /// # Errors
 /// Damage that this member must not repair from its peers.
@@ -170,7 +170,7 @@ pub fn judge(
     (recovered, damage): (&Recovered, Option<RecoveryError>),
     dirs: &DataDirs,
     rules: HealthRules,
-    stored: Zxid,
+    stored_committed: Zxid,
 ) -> Result<MemberVerdict, StartError> {
     let (tail, last) = (tail_of(recovered), recovered.last);
     let (repairs, has_no_data_files) = (rules.may_refill(), recovered.is_empty());
@@ -179,14 +179,14 @@ pub fn judge(
     examination.note_damage(damage)?;
     let accepted_epoch = examination.read_epoch(EpochFile::Accepted)?;
     let current_epoch = examination.read_epoch(EpochFile::Current)?;
-    examination.note_committed(stored);
+    examination.note_committed(stored_committed);
     examination.read_member_state();
     examination.read_member_mark();
     examination.compare_digests();
 
     // A standalone server's whole history is committed. Ensembles begin with epoch 1, so a history that ends
     // in epoch 0 is standalone; Apache leaves no other sign of that.
-    let committed = if last.epoch() == Epoch(0) { last } else { stored.min(last) };
+    let committed = if last.epoch() == Epoch(0) { last } else { stored_committed.min(last) };
     let history = RecoveredHistory { tail, accepted_epoch, current_epoch, committed, members: None };
     Ok(examination.conclude(history))
 }
@@ -241,7 +241,8 @@ impl Examination<'_> {
         self.cause.get_or_insert(format!("{} is damaged or unreadable", path.display()));
     }
 
-    /// Notes the stored committed zxid, if the log must reach it.
+    /// Notes the zxid in the marker `committedZxid` (module `proven`), if the log must reach it. Without
+    /// `forceSync`, a log may end earlier, but must not be gone.
     fn note_committed(&mut self, stored: Zxid) {
         if stored == Zxid::ZERO && self.rules.may_refill() && proven::is_damaged(&self.dirs.snapshots) {
             self.note_damaged_marker(&self.dirs.snapshots.join(proven::NAME));

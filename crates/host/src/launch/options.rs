@@ -104,7 +104,7 @@ impl ServeOptions {
             pinning: match (overprovisioned, arguments.pinned) {
                 (true, _) => Pinning::Never,
                 (false, true) => Pinning::Always,
-                (false, false) => Pinning::Owned,
+                (false, false) => Pinning::IfDedicated,
             },
             notice,
             detached: arguments.detached,
@@ -140,7 +140,8 @@ fn fit_cores_to_memory(wanted: usize, cores: usize, budget: MemoryBudget) -> Opt
     (cores > max).then_some((max, Some(notice)))
 }
 
-/// The number of cores to run, and any notice for the operator.
+/// The number of cores to run if `count` are wanted, and any notice for the operator. `allowed` counts the
+/// CPUs of the affinity mask, and `usable` is that number after the cgroup's quota.
 fn fit_cores_to_cpus(
     count: usize,
     overprovisioned: bool,

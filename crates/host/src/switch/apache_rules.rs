@@ -119,7 +119,7 @@ pub(super) enum PeerCheck {
 
 impl PeerCheck {
     pub(super) fn of(settings: &Settings, version: ApacheVersion) -> Self {
-        match (is_in_fips_mode(settings, version), version.has("3.8.7 3.9.6")) {
+        match (is_in_fips_mode(settings, version), version.is_at_least("3.8.7 3.9.6")) {
             (false, _) => Self::ByApache,
             (true, false) => Self::Off,
             (true, true) => Self::ByJava,
@@ -130,8 +130,8 @@ impl PeerCheck {
 /// Whether Apache runs in FIPS mode. That is off by default in every 3.8, and on from 3.9.0 (`X509Util`).
 pub(super) fn is_in_fips_mode(settings: &Settings, version: ApacheVersion) -> bool {
     match settings.text(sasl::FIPS_MODE.name) {
-        Some(value) => version.has(FIPS_MODE_SINCE) && value.eq_ignore_ascii_case("true"),
-        None => version.has("3.9.0"),
+        Some(value) => version.is_at_least(FIPS_MODE_SINCE) && value.eq_ignore_ascii_case("true"),
+        None => version.is_at_least("3.9.0"),
     }
 }
 
@@ -143,14 +143,17 @@ pub(super) fn obeyed(bytes: &[u8], flags: &JavaFlags, version: ApacheVersion) ->
     let never_looks_up = PeerCheck::of(&written, version) == PeerCheck::ByJava;
     let knows = |key: &str| {
         !ZKFAST_ONLY.iter().any(|end| key.ends_with(end))
-            && LATER_KEYS.iter().all(|(part, first)| !key.contains(part) || version.has(first))
+            && LATER_KEYS.iter().all(|(part, first)| !key.contains(part) || version.is_at_least(first))
             && (has_netty || key != "client.portUnification")
             && !(never_looks_up && key.ends_with(".allowReverseDnsLookup"))
     };
     // Java takes a byte order mark for a part of the first key.
-    let has_mark = bytes.starts_with("\u{feff}".as_bytes());
+    let has_byte_order_mark = bytes.starts_with("\u{feff}".as_bytes());
     lines.retain(|Property { key, value, line }| {
-        knows(key) && key != keys::FRAME_LIMIT && !(has_mark && *line == 1) && is_usable(key, value)
+        knows(key)
+            && key != keys::FRAME_LIMIT
+            && !(has_byte_order_mark && *line == 1)
+            && is_usable(key, value)
     });
     let flags = flags.retaining(|name, value| match name.strip_prefix("zookeeper.") {
         Some(key) if key == keys::FRAME_LIMIT || keys::in_java(key).is_some() => false,
@@ -181,10 +184,10 @@ pub(super) fn restart_failures(settings: &Settings, version: ApacheVersion) -> V
     let mut found = Vec::new();
     for line in settings.all().filter(|setting| matches!(setting.origin, Origin::Line(_))) {
         let (key, value) = (line.key.as_str(), line.value.to_ascii_lowercase());
-        let has_units = key == purging::INTERVAL_MS.name && version.has("3.10.0");
+        let has_units = key == purging::INTERVAL_MS.name && version.is_at_least("3.10.0");
         let needed = if NUMBERS.contains(&key) && !has_units && value.parse::<i32>().is_err() {
             "a whole number and nothing else"
-        } else if SWITCHES.contains(&key) && version.has("3.7.0") && value.parse::<bool>().is_err() {
+        } else if SWITCHES.contains(&key) && version.is_at_least("3.7.0") && value.parse::<bool>().is_err() {
             "true or false"
         } else {
             continue;

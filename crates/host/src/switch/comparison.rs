@@ -324,11 +324,12 @@ impl SwitchSide {
         let has_quorum_tls = cfg.is_distributed() && cfg.member.tls.is_on;
         let has_client_tls = cfg.tls.is_on();
         let peer_check = PeerCheck::of(&self.settings, version);
-        let skips_lookup = peer_check == PeerCheck::ByJava || version.has("3.10.0");
+        let skips_lookup = peer_check == PeerCheck::ByJava || version.is_at_least("3.10.0");
         let checks_revocation =
-            version.has("3.10.0") && self.settings.is_true("com.sun.net.ssl.checkRevocation");
-        let has_only_tls_1_3 =
-            version.has("3.9.2") && !version.has("3.9.6") && self.text("ssl.protocol").is_none();
+            version.is_at_least("3.10.0") && self.settings.is_true("com.sun.net.ssl.checkRevocation");
+        let has_only_tls_1_3 = version.is_at_least("3.9.2")
+            && !version.is_at_least("3.9.6")
+            && self.text("ssl.protocol").is_none();
         let has_two_trust_stores =
             cfg.admin.needs_certificate && self.text("ssl.trustStore.location").is_some();
         [
@@ -378,7 +379,7 @@ impl SwitchSide {
             changes.push(SwitchChange::advised(SwitchRisk::AccessOrData, what, error.fix.as_str()));
         }
         let is_in_fips_mode = apache_rules::is_in_fips_mode(&apache.settings, version);
-        if cfg.sasl.has_passwords() && version.has("3.9.6") && is_in_fips_mode {
+        if cfg.sasl.has_passwords() && version.is_at_least("3.9.6") && is_in_fips_mode {
             changes.push(SwitchChange::advised(
                 SwitchRisk::AccessOrData,
                 "Apache's FIPS mode refuses the passwords in the JAAS file, but zkfast accepts them",
