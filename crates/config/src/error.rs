@@ -1,12 +1,12 @@
 //! Warnings about a configuration, and the error that refuses one: its location, the problem and a suggested fix.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 /// A configuration that the server refuses to start with (rows O4, O5).
 ///
 /// Displayed as `FILE:LINE: what is wrong. What to do.`, so that an editor can jump to it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", legible(&format!("{}. {}", self.located(), self.fix)))]
 pub struct ConfigError {
     /// The file, if the value came from one.
     pub file: Option<PathBuf>,
@@ -110,11 +110,3 @@ impl ConfigError {
         }
     }
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&legible(&format!("{}. {}", self.located(), self.fix)))
-    }
-}
-
-impl std::error::Error for ConfigError {}

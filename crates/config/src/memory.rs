@@ -224,7 +224,7 @@ impl MemoryBudget {
     /// The size of the tree at which an observer stops serving. An observer's limit refuses no write, so its
     /// tree can exceed its share.
     #[inline]
-    pub const fn observed_tree_bytes(self) -> u64 {
+    pub fn observed_tree_bytes(self) -> u64 {
         self.tree_bytes().saturating_add(self.limit / 8)
     }
 
@@ -239,18 +239,11 @@ impl MemoryBudget {
     /// The size of the tree at which writes that grow it are refused. A quarter of any limit is left for buffers, watches,
     /// fragmentation and the page cache.
     #[inline]
-    pub const fn tree_bytes(self) -> u64 {
+    pub fn tree_bytes(self) -> u64 {
         if self.limit == u64::MAX {
             return u64::MAX;
         }
-        let (left, most) = (self.limit.saturating_sub(self.reserved_bytes()), self.limit / 4 * 3);
-        if left < self.limit / 4 {
-            self.limit / 4
-        } else if left > most {
-            most
-        } else {
-            left
-        }
+        self.limit.saturating_sub(self.reserved_bytes()).clamp(self.limit / 4, self.limit / 4 * 3)
     }
 
     /// Asserts how the parts relate.

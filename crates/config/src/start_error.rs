@@ -4,11 +4,12 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 
-use crate::ConfigError;
+use crate::{ConfigError, error::legible};
 
 /// A startup error with its cause and a suggested fix. Printed on standard error; the process then ends with
 /// [`StartError::exit_code`].
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{}.{}{fix}", legible(self.what.trim_end_matches('.')), if self.fix.is_empty() { "" } else { " " })]
 pub struct StartError {
     what: String,
     fix: String,
@@ -99,15 +100,6 @@ impl StartError {
         Self::new(what, fix)
     }
 }
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.", crate::error::legible(self.what.trim_end_matches('.')))?;
-        if self.fix.is_empty() { Ok(()) } else { write!(f, " {}", self.fix) }
-    }
-}
-
-impl std::error::Error for StartError {}
 
 impl From<ConfigError> for StartError {
     fn from(error: ConfigError) -> Self {

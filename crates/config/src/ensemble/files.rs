@@ -151,12 +151,9 @@ impl MemberFiles {
 /// a version.
 pub(crate) fn keep_removed_server(cfg: &mut Config, reader: &KeyReader, zoo_cfg: &Path) {
     let is_reconfigured = cfg.member.reconfig_enabled && cfg.is_distributed() && cfg.ensemble.version != 0;
-    let Some(me) = cfg.server_id.filter(|me| is_reconfigured && cfg.ensemble.member(*me).is_none()) else {
-        return;
-    };
-    let Some(own) = MemberFiles::new(zoo_cfg, me).last_own_line() else {
-        return;
-    };
+    let removed = cfg.server_id.filter(|me| is_reconfigured && cfg.ensemble.member(*me).is_none());
+    let Some(me) = removed else { return };
+    let Some(own) = MemberFiles::new(zoo_cfg, me).last_own_line() else { return };
     reader.warn(None, format!(
         "a reconfig has removed this server, {me}. It starts with its last server line, and follows the leader without a vote. No \
          data is affected. Add it again with 'zkfast members add', or stop it."

@@ -15,12 +15,6 @@ pub struct Whitelist {
     words: BTreeSet<String>,
 }
 
-impl Default for Whitelist {
-    fn default() -> Self {
-        Self::parse(None, false)
-    }
-}
-
 impl Whitelist {
     /// Parses the key's value. `srvr` is always allowed, because `zkServer.sh status` needs it. `isro` is
     /// always allowed in read-only mode.

@@ -86,10 +86,7 @@ impl Environment {
     }
 
     /// The name, file and value of each variable that is not `skipped`, and of each one in Debian's file.
-    pub(crate) fn variables_except(
-        &self,
-        skipped: &[&str],
-    ) -> impl Iterator<Item = (&str, Option<&PathBuf>, String)> {
+    pub(crate) fn except(&self, skipped: &[&str]) -> impl Iterator<Item = (&str, Option<&PathBuf>, String)> {
         let own = self.texts().filter(|(name, _)| !skipped.contains(name));
         let debian = self.debian_variables.iter();
         own.map(|(name, value)| (name, self.set_by.get(name), value))

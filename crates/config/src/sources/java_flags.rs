@@ -68,12 +68,8 @@ impl JavaFlags {
         Self::with_variable(environment, "CLIENT_JVMFLAGS", &[])
     }
 
-    /// `role_variable` is `SERVER_JVMFLAGS` or `CLIENT_JVMFLAGS`.
-    fn with_variable(
-        environment: &Environment,
-        role_variable: &str,
-        image_flags: &[(String, String)],
-    ) -> Self {
+    /// `role_flags` is `SERVER_JVMFLAGS` or `CLIENT_JVMFLAGS`.
+    fn with_variable(environment: &Environment, role_flags: &str, image_flags: &[(String, String)]) -> Self {
         let mut flags = Self { warnings: environment.warnings().to_vec(), ..Self::default() };
         let mut read_variables = Vec::new();
         // In the container image. These texts already lack the flags that another variable overrides.
@@ -102,7 +98,7 @@ impl JavaFlags {
             let words = |_: &str| vec!["-Dzookeeper.datadir.autocreate=false".to_owned()];
             add_variable("ZOO_DATADIR_AUTOCREATE_DISABLE", words);
         }
-        add_variable(role_variable, plain_words);
+        add_variable(role_flags, plain_words);
         add_variable("JVMFLAGS", plain_words);
         add_variable("_JAVA_OPTIONS", quoted_words);
         flags.find_unread(environment, &read_variables);
@@ -111,7 +107,7 @@ impl JavaFlags {
 
     /// Notes each variable that holds flags for a server, but is not among the `read_variables`.
     fn find_unread(&mut self, environment: &Environment, read_variables: &[&str]) {
-        let others = environment.variables_except(read_variables);
+        let others = environment.except(read_variables);
         for (name, file, value) in others.filter(|(name, ..)| !name.contains("CLIENT")) {
             let mut words = quoted_words(&value);
             let files = words.iter().filter_map(|word| option_file(word)).filter(|file| {

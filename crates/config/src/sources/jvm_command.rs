@@ -75,7 +75,8 @@ fn with_origin(origin: &str, words: Vec<String>) -> Vec<(PathBuf, String)> {
 /// The words of an `@file`. Unlike a variable, it has comments, and escapes between quotes.
 fn argument_file_words(text: &str) -> Vec<String> {
     let (mut words, mut word) = (Vec::new(), String::new());
-    // `quoted_bytes` is the length of `word` at its last closing quote. With `""`, a word has begun and is empty.
+    // `quoted_bytes` is the length of `word` at its last closing quote. After `""`, `has_begun` is true
+    // although `word` is empty.
     let (mut quote, mut quoted_bytes, mut has_begun) = (None, 0, false);
     let mut chars = text.chars().peekable();
     while let Some(char) = chars.next() {

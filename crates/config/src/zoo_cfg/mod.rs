@@ -267,10 +267,7 @@ impl Config {
             },
         };
         let Some(line) = self.ensemble.member(id) else {
-            if distributed {
-                return Err(self.missing_line(id));
-            }
-            return Ok(());
+            return if distributed { Err(self.missing_line(id)) } else { Ok(()) };
         };
         if self.tree.extended_types && !EXTENDED_TYPES_IDS.contains(&id.0) {
             return Err(ConfigError::new(

@@ -107,8 +107,8 @@ fn examine_in(
     find_server: FindServer<'_>,
 ) -> (Vec<EffectiveValue>, Vec<Diagnosis>) {
     let flags = JavaFlags::of(environment);
-    let read = match Config::read(config, &flags, arguments.data_dir.as_deref()) {
-        Ok(read) => read,
+    let without_role = match Config::read(config, &flags, arguments.data_dir.as_deref()) {
+        Ok(cfg) => cfg,
         Err(error) => {
             // The file may be incomplete without a flag that only Apache has, such as its key store.
             let apache = RunningApache::find(config, None, None);
@@ -118,9 +118,9 @@ fn examine_in(
         }
     };
     // Most checks work without a valid `myid`.
-    let (options, cfg, has_role) = match read.clone().with_role() {
+    let (options, cfg, has_role) = match without_role.clone().with_role() {
         Ok(cfg) => (ServeOptions::of(arguments, cfg.clone()), cfg, true),
-        Err(error) => (Err(error.into()), read, false),
+        Err(error) => (Err(error.into()), without_role, false),
     };
     let values = effective::values(&cfg);
     // As in the server, this may re-execute the program with another environment.
@@ -151,12 +151,13 @@ fn examine_in(
     }
     match options {
         Ok(options) => {
-            findings.extend(
-                apache.as_ref().map_or_else(
-                    || hosts.check_ports(&options, running),
-                    |apache| vec![apache.ports_finding()],
-                ),
-            );
+            match apache.as_ref().map(RunningApache::name) {
+                Some(name) => {
+                    let what = format!("not tried: {name} holds them until you replace it");
+                    findings.push(Diagnosis::ok("ports", what));
+                }
+                None => findings.extend(hosts.check_ports(&options, running)),
+            }
             findings.extend(
                 options.notice.iter().map(|notice| Diagnosis::warning("CPU", notice, "Lower --cores.")),
             );

@@ -62,21 +62,17 @@ pub(super) fn unread_variables(flags: &JavaFlags) -> Vec<Diagnosis> {
 /// a server, the items of the production checklist become "unknown". The other findings stay, because a start
 /// from this shell would have the same limits.
 pub(super) fn merge_server_findings(findings: &mut Vec<Diagnosis>, data_dir: &Path) {
-    let is_unconfirmed =
-        |finding: &Diagnosis| finding.severity == Severity::Ok && TOPICS.contains(&finding.topic);
     let wants_checklist = findings.iter().any(|finding| finding.topic == production::TOPIC);
     let Ok(ServiceReply::Done(reply)) = reload::ask::<Vec<ReceivedDiagnosis>>(data_dir, SERVICE) else {
-        for finding in findings
-            .iter_mut()
-            .filter(|finding| is_unconfirmed(finding) && finding.topic == production::TOPIC)
-        {
+        let checklist = findings.iter_mut().filter(|finding| finding.topic == production::TOPIC);
+        for finding in checklist.filter(|finding| finding.severity == Severity::Ok) {
             finding.severity = Severity::Unknown;
             finding.what += " (as configured; no running server confirms it)";
             "Check again while zkfast runs.".clone_into(&mut finding.fix);
         }
         return;
     };
-    findings.retain(|finding| !is_unconfirmed(finding));
+    findings.retain(|finding| finding.severity != Severity::Ok || !TOPICS.contains(&finding.topic));
     for ReceivedDiagnosis { severity, topic, what, fix } in reply {
         let Some(topic) = TOPICS.into_iter().find(|known| *known == topic) else { continue };
         // `check` may have found the same problem in the files.

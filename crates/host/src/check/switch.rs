@@ -104,11 +104,6 @@ impl RunningApache {
         format!("Apache ZooKeeper{version}")
     }
 
-    /// The finding that replaces the test of whether the ports are free.
-    pub(super) fn ports_finding(&self) -> Diagnosis {
-        Diagnosis::ok("ports", format!("not tried: {} holds them until you replace it", self.name()))
-    }
-
     /// Compares Apache with a zkfast that starts with `config`, `flags` and `arguments`. `options` result
     /// from those three.
     pub(super) fn compare(

@@ -59,7 +59,7 @@ impl Assignment {
         Self::new(key, value, SettingForm::Line(text.to_owned()), source, vendors)
     }
 
-    /// The flag `-Dname=value`. If a line can set the same key, the flag gets that key, so that the two merge.
+    /// The flag `-Dname=value`. If a line can set the same key, the flag gets that key, so the two merge.
     pub(super) fn flag(source: &str, vendors: &[Vendor], name: &str, value: &str) -> Self {
         let is_also_line = |key: &&str| matches!(keys::in_flag(key), Some((_, Way::Either)));
         let key = match name.strip_prefix("zookeeper.").filter(is_also_line) {
@@ -92,8 +92,8 @@ impl Assignment {
         matches!(self.form, SettingForm::Line(_))
     }
 
-    /// Whether it comes from `ZOO_PORT`. That variable is in the official image's table, but only old versions
-    /// of the image read it.
+    /// Whether it comes from `ZOO_PORT`. That variable is in the official image's table, but only old
+    /// versions of the image read it.
     pub(super) fn is_from_zoo_port(&self) -> bool {
         self.source == "ZOO_PORT"
     }

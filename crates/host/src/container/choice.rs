@@ -1,8 +1,8 @@
 //! zkfast's container image replaces three others: the official ZooKeeper image, Bitnami's and Confluent's.
 //! This file infers from a container's variables and volumes which of them the user ran before.
 //!
-//! That is the **chosen** image, and its defaults apply. A wrong choice does little harm: the variables of all
-//! three images still restrict access, and `volumes.rs` finds existing data in the directories of all three.
+//! That is the **chosen** image, and its defaults apply. Whichever image is chosen, the variables of all
+//! three can restrict access, and `volumes.rs` finds existing data in the directories of all three.
 
 use super::{
     filesystem::ContainerFiles,

@@ -124,7 +124,7 @@ pub(super) fn id(
         if stored.is_none() {
             remarks.refuse_conflict(&named[0].name, name, "the id of this server");
         } else if list_vendor == Some(vendors[0]) && vendors[0] != Vendor::Official {
-            // The official image keeps an existing `myid`, so only the others' users expect the variable to win.
+            // The official image keeps an existing `myid`. Users of the others expect the variable to win.
             remarks.refuse(format!(
                 "{name} is {value}, but the file myid has another id. Mount this server's own volume, or \
                  correct {name}."

@@ -64,6 +64,7 @@ pub(super) fn translate(environment: &Environment, files: &ContainerFiles) -> Tr
         None => remarks.append(line_remarks),
     }
     jaas_file.choose(&mut logins, &mut merged, &choice, other_file.is_some(), &mut remarks);
+    let flag_variables = variables.with_meaning(Meaning::Flags).map(|variable| variable.name.clone());
     Translation {
         remarks,
         file: file.into(),
@@ -75,10 +76,7 @@ pub(super) fn translate(environment: &Environment, files: &ContainerFiles) -> Tr
         is_jaas_file_mounted: jaas_file.is_from_user(),
         jaas_file: jaas_file.path.into(),
         merged,
-        flag_variables: variables
-            .with_meaning(Meaning::Flags)
-            .map(|variable| variable.name.clone())
-            .collect(),
+        flag_variables: flag_variables.collect(),
     }
 }
 

@@ -47,9 +47,8 @@ impl SetVariables {
             if value.is_empty() || name == "JVMFLAGS" || is_service_link(name, &value) {
                 continue;
             }
-            let name_without_file =
-                name.strip_suffix("_FILE").filter(|plain| rows_of(plain).next().is_some());
-            let rows: Vec<_> = rows_of(name_without_file.unwrap_or(name)).collect();
+            let base_name = name.strip_suffix("_FILE").filter(|plain| rows_of(plain).next().is_some());
+            let rows: Vec<_> = rows_of(base_name.unwrap_or(name)).collect();
             let Some(&(position, vendor, row)) = rows.first() else {
                 if name.starts_with("ZOO_") || name.starts_with("ZOOKEEPER_") {
                     warn_of_unknown(name, remarks);
@@ -57,7 +56,7 @@ impl SetVariables {
                 }
                 continue;
             };
-            let value = match name_without_file.map(|_| files.read(&value)) {
+            let value = match base_name.map(|_| files.read(&value)) {
                 None => value,
                 Some(Ok(bytes)) => encoding::text(&bytes).to_string(),
                 Some(Err(error)) => {
@@ -80,7 +79,7 @@ impl SetVariables {
                 vendors = vec![if has_lines { Vendor::Official } else { Vendor::Bitnami }];
             }
             // The variables apply in the order of the tables, and `ZOO_CFG_EXTRA` last.
-            let order = (row.meaning == Meaning::Lines, position, name_without_file.is_some());
+            let order = (row.meaning == Meaning::Lines, position, base_name.is_some());
             found.push((order, SetVariable { name: name.to_owned(), value, row, vendors }));
         }
         found.sort_by_key(|(order, _)| *order);

@@ -128,13 +128,13 @@ impl VolumeSearch<'_> {
         // Our Dockerfile sets ZOO_DATA_LOG_DIR=/datalog, but the user may have set the same value on purpose.
         // Bitnami's Helm chart sets it to an empty value.
         let is_preset = named.is_none() && self.environment.get("ZOO_DATA_LOG_DIR").is_some();
-        let datalog_is_for_other_data =
-            data_image != Some(Official) && files.has_data(default_dir(Official, DATA));
+        // If /data is not used but has data, the log in /datalog belongs to that data.
+        let datalog_is_taken = data_image != Some(Official) && files.has_data(default_dir(Official, DATA));
         // With another image's data directory, /datalog counts only if it is mounted, or a variable of the
         // chosen image names the data directory.
         let is_meant = match data_image {
             None | Some(Official) => true,
-            Some(_) if datalog_is_for_other_data => false,
+            Some(_) if datalog_is_taken => false,
             Some(_) => files.is_persistent(&official.value) || data.vendors == [self.choice.vendor],
         };
         if is_preset && is_meant {
@@ -150,7 +150,7 @@ impl VolumeSearch<'_> {
             }
         }
         possible.push(in_data);
-        if !datalog_is_for_other_data {
+        if !datalog_is_taken {
             possible.push(official);
         }
         possible

@@ -192,7 +192,7 @@ pub struct ChangeList {
     opened_ms: HashMap<SessionId, i64>,
     /// The scripts that have not ended, by author and kind.
     scripts: BTreeMap<(Option<String>, Option<&'static str>), ChangeGroup>,
-    /// All sessions that have changed a znode near the subtree. A range of sessions must not span another one.
+    /// The sessions of all added changes. A range in an undo command must not span an unrelated one.
     writers: BTreeSet<SessionId>,
     /// The existing ephemerals whose creation the logs show.
     ephemerals: HashSet<String>,

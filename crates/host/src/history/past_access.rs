@@ -21,7 +21,7 @@ pub struct HistoryVisitor<'a> {
     pub may_read: &'a dyn Fn(&[Acl<'_>]) -> bool,
     /// Whether today's ACL of the path lets the visitor read.
     pub may_read_today: bool,
-    /// The znode's present stat, if it exists. It must not be older than the search's last committed transaction.
+    /// The znode's present stat, if it exists. It must not be older than `ZnodeSearch::committed`.
     pub today: Option<Stat>,
 }
 
@@ -78,7 +78,7 @@ struct OpenState {
     zxid: Zxid,
     access: Access,
     /// The znode still holds this state's value.
-    holds_current_value: bool,
+    holds_value: bool,
 }
 
 /// Follows a znode's ACL through its changes, oldest first, for a visitor who may read it today.
@@ -113,7 +113,7 @@ impl<'a> AclReplay<'a> {
                 self.track(zxid, true);
             }
             Txn::SetData(_) | Txn::Reconfig(_) => {
-                self.open.iter_mut().for_each(|state| state.holds_current_value = false);
+                self.open.iter_mut().for_each(|state| state.holds_value = false);
                 self.track(zxid, true);
             }
             Txn::SetAcl { acl, version, .. } => {
@@ -121,8 +121,7 @@ impl<'a> AclReplay<'a> {
                 // A snapshot of Apache can have a later ACL than its zxid.
                 let is_next_version = self.acl.is_some_and(|(old, _)| old.wrapping_add(1) == *version);
                 for state in &mut self.open {
-                    state.access =
-                        state.access.min(if state.holds_current_value { access } else { Access::Allowed });
+                    state.access = state.access.min(if state.holds_value { access } else { Access::Allowed });
                     state.access =
                         state.access.min(if is_next_version { Access::Allowed } else { Access::Unknown });
                 }
@@ -164,7 +163,7 @@ impl<'a> AclReplay<'a> {
     /// Whether today's stat proves that the replay has seen each past ACL that counts for `state`.
     fn has_all_acls(&self, state: &OpenState) -> bool {
         self.visitor.aversion_if_older(state.zxid).is_some_and(|today| {
-            !state.holds_current_value || self.acl.is_some_and(|(aversion, _)| aversion == today)
+            !state.holds_value || self.acl.is_some_and(|(aversion, _)| aversion == today)
         })
     }
 
@@ -172,16 +171,14 @@ impl<'a> AclReplay<'a> {
         self.acl.map_or(Access::Unknown, |(_, access)| access)
     }
 
-    fn track(&mut self, zxid: Zxid, holds_current_value: bool) {
+    fn track(&mut self, zxid: Zxid, holds_value: bool) {
         let access = self.access_now();
         match self.open.last_mut() {
             Some(last) if last.zxid == zxid => {
                 last.access = last.access.min(access);
-                last.holds_current_value |= holds_current_value;
+                last.holds_value |= holds_value;
             }
-            _ if self.wanted.contains(&zxid) => {
-                self.open.push(OpenState { zxid, access, holds_current_value })
-            }
+            _ if self.wanted.contains(&zxid) => self.open.push(OpenState { zxid, access, holds_value }),
             _ => {}
         }
     }

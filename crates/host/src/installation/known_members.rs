@@ -26,7 +26,7 @@ const IF_STANDALONE: &str = "If it is to be standalone, and no client of the ens
 /// The members that the server of `cfg` would start with, if its data has others than its configuration
 /// files. That happens when it could not write the files, or they were restored. TLS ports are left out.
 pub fn stored_if_newer(cfg: &Config) -> Option<Ensemble> {
-    let settled = choose_without_log(cfg).ok()??;
+    let settled = choose_without_log(cfg)?;
     differs_from_files(cfg, &settled).then(|| settled.without_secure_ports())
 }
 
@@ -38,7 +38,7 @@ pub fn differs_from_files(cfg: &Config, settled: &Ensemble) -> bool {
 /// The members that the server of `cfg` would start with, including their TLS ports. `logged` is the
 /// configuration in the tree, if it is known.
 pub fn at_start(cfg: &Config, logged: Option<&Ensemble>) -> Ensemble {
-    let settled = choose_without_log(cfg).ok().flatten();
+    let settled = choose_without_log(cfg);
     let settled = with_secure_ports(cfg, settled.as_ref().unwrap_or(&cfg.ensemble), logged);
     if settled.members == cfg.ensemble.members { cfg.ensemble.clone() } else { settled }
 }
@@ -93,12 +93,10 @@ pub fn settle_with_log(
     Ok(SettledMembers { config, logged: newer })
 }
 
-/// Chooses the members as startup does, but without reading the log.
-fn choose_without_log(cfg: &Config) -> Result<Option<Ensemble>, StartError> {
-    check_standalone(cfg)?;
-    let Some(me) = cfg.server_id.filter(|_| cfg.is_distributed()) else {
-        return Ok(None);
-    };
+/// Chooses the members as startup does, but without reading the log. `None` for a standalone server, or if
+/// the `server` lines conflict with the data.
+fn choose_without_log(cfg: &Config) -> Option<Ensemble> {
+    let me = cfg.server_id.filter(|_| cfg.is_distributed())?;
     let directory = DataDirs::new(&cfg.data_dir, None).snapshots;
     let disk = MembersOnDisk {
         stored: restored_members(cfg, &directory).or_else(|| member_lines::read(&directory)),
@@ -108,8 +106,7 @@ fn choose_without_log(cfg: &Config) -> Result<Option<Ensemble>, StartError> {
     let is_reconfig_enabled = cfg.member.reconfig_enabled;
     let mut config =
         zkfast_zab::Config { is_reconfig_enabled, ..zkfast_zab::Config::new(me, cfg.ensemble.clone()) };
-    config.settle_members(disk).map_err(|found| conflict(cfg, &found))?;
-    Ok(Some(config.ensemble))
+    config.settle_members(disk).is_ok().then_some(config.ensemble)
 }
 
 /// The members of a restored backup, if this server belongs to the backup's ensemble and has no newer ones. A server of another

@@ -148,12 +148,9 @@ pub(super) fn obeyed(bytes: &[u8], flags: &JavaFlags, version: ApacheVersion) ->
             && !(never_looks_up && key.ends_with(".allowReverseDnsLookup"))
     };
     // Java takes a byte order mark for a part of the first key.
-    let has_byte_order_mark = bytes.starts_with("\u{feff}".as_bytes());
+    let has_bom = bytes.starts_with("\u{feff}".as_bytes());
     lines.retain(|Property { key, value, line }| {
-        knows(key)
-            && key != keys::FRAME_LIMIT
-            && !(has_byte_order_mark && *line == 1)
-            && is_usable(key, value)
+        knows(key) && key != keys::FRAME_LIMIT && !(has_bom && *line == 1) && is_usable(key, value)
     });
     let flags = flags.retaining(|name, value| match name.strip_prefix("zookeeper.") {
         Some(key) if key == keys::FRAME_LIMIT || keys::in_java(key).is_some() => false,

@@ -96,7 +96,7 @@ pub(crate) struct SwitchSide {
     flags: JavaFlags,
     settings: Settings,
     cfg: Result<Config, ConfigError>,
-    /// Why zkfast would not start with this file and these flags.
+    /// Why zkfast would not start with this file and these flags. It is set only on Apache's side.
     refusal: Option<ConfigError>,
 }
 
@@ -105,17 +105,13 @@ impl SwitchSide {
     pub(crate) fn read(file: &Path, flags: &JavaFlags, data_dir: Option<&Path>) -> io::Result<Self> {
         let bytes = read_small_file(file)?;
         let cfg = Config::parse(Some(file), &bytes, flags, data_dir);
-        Ok(Self {
-            flags: flags.clone(),
-            settings: Settings::new(Some(file), &properties::parse(&bytes).unwrap_or_default(), flags),
-            refusal: cfg.as_ref().err().cloned(),
-            cfg,
-        })
+        let settings = Settings::new(Some(file), &properties::parse(&bytes).unwrap_or_default(), flags);
+        Ok(Self { flags: flags.clone(), settings, cfg, refusal: None })
     }
 
     /// Like [`Self::read`] for an Apache server, without the lines and flags that its `version` ignores.
     pub(crate) fn read_as_apache(file: &Path, flags: &JavaFlags, version: ApacheVersion) -> io::Result<Self> {
-        let refusal = Self::read(file, flags, None)?.refusal;
+        let refusal = Self::read(file, flags, None)?.cfg.err();
         let (lines, flags) = apache_rules::obeyed(&read_small_file(file)?, flags, version);
         let settings = Settings::new(Some(file), &lines, &flags);
         let cfg = Config::from_settings(settings.clone(), &flags, None);

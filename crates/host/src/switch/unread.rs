@@ -7,17 +7,14 @@ use zkfast_config::JavaFlags;
 /// The risk and a message for each such variable. No message contains a value.
 pub fn unread_variables(flags: &JavaFlags) -> Vec<(SwitchRisk, String)> {
     let rate = |(message, lost): &(String, Vec<String>)| {
-        let (risk, consequence) = match lost.iter().map(|flag| FlagLoss::of(flag)).max() {
-            Some(FlagLoss::Authentication) => (
-                SwitchRisk::AccessOrData,
-                "Without these flags, the authentication or TLS that they require is off.",
-            ),
-            Some(FlagLoss::AccessOrData) => {
-                (SwitchRisk::AccessOrData, "These flags decide on access or data.")
+        let loss = lost.iter().map(|flag| FlagLoss::of(flag)).max().unwrap_or(FlagLoss::Tuning);
+        let risk = if loss == FlagLoss::Tuning { SwitchRisk::Behaviour } else { SwitchRisk::AccessOrData };
+        let consequence = match loss {
+            FlagLoss::Authentication => {
+                "Without these flags, the authentication or TLS that they require is off."
             }
-            Some(FlagLoss::Tuning) | None => {
-                (SwitchRisk::Behaviour, "These flags affect neither access nor data.")
-            }
+            FlagLoss::AccessOrData => "These flags decide on access or data.",
+            FlagLoss::Tuning => "These flags affect neither access nor data.",
         };
         (risk, format!("{message} {consequence}"))
     };

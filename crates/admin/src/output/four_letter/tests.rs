@@ -193,7 +193,7 @@ fn a_server_that_does_not_serve_says_so() {
 /// O43.
 #[test]
 fn only_listed_words_run() {
-    let default = Whitelist::default();
+    let default = Whitelist::parse(None, false);
     for word in Word::ALL.iter().filter(|word| **word != Word::Srvr) {
         let expected = format!("{} is not executed because it is not in the whitelist.\n", word.text());
         assert_eq!(render(*word, &status(), &default), expected);
