@@ -23,7 +23,7 @@ const SILENCE_MS_MAX: u64 = 500;
 
 /// A voter that has left for lack of memory dials a new leader so much later. By then the others have usually
 /// established the epoch, and the leader need not send it a tree that it cannot hold.
-const STAND_BACK_MS: u64 = 1000;
+const LOW_MEMORY_DIAL_DELAY_MS: u64 = 1000;
 
 /// The last zxid in the ACKEPOCH of a recovering member, which any leader answers with a snapshot. With -1,
 /// an Apache leader would not count the promise.
@@ -52,7 +52,7 @@ impl Learner {
         let mut learner = Self::new(leader, member.members.observes(member.config.server), step.now_ms);
         learner.relay = member.masters.as_ref().map(|_| Box::default());
         if member.prefers_to_stay_out(step.now_ms) {
-            learner.started_ms += STAND_BACK_MS;
+            learner.started_ms += LOW_MEMORY_DIAL_DELAY_MS;
             learner.stage = Stage::Dialling { tries: 0, retry_at_ms: Some(learner.started_ms) };
         } else {
             learner.dial_next(member, step);
@@ -181,7 +181,7 @@ impl Learner {
             return Ok(());
         }
         // Slow failures count as several: a firewall that rejects sends only one ICMP error a second.
-        let failing_ms = step.now_ms.saturating_sub(*self.refused_ms.get_or_insert(step.now_ms));
+        let failing_ms = step.now_ms.saturating_sub(*self.first_failed_dial_ms.get_or_insert(step.now_ms));
         let tries_by_time = failing_ms / member.config.keys.dial_retry_ms.max(TRY_MS_MIN);
         if u64::from(tries).max(tries_by_time) >= member.config.dial_tries_max.into() || self.has_lost_peer {
             return Err(EndReason::Unreachable);
@@ -256,8 +256,8 @@ impl Learner {
         }
         if epoch < member.epochs.accepted() {
             // The log is ahead of currentEpoch where a synchronisation was interrupted.
-            let has_later = epoch < member.epochs.current().max(member.history.appended().epoch());
-            if has_later || !self.observes && member.members.votes(member.config.server) {
+            let has_later_history = epoch < member.epochs.current().max(member.history.appended().epoch());
+            if has_later_history || !self.observes && member.members.votes(member.config.server) {
                 return Err(EndReason::OldEpoch);
             }
             if !self.observes {
@@ -294,6 +294,7 @@ impl Learner {
     ) {
         self.stage = Stage::AwaitPlan;
         let condition = member.trust.condition();
+        // A recovering member's promise counts only if it has voted for this leader.
         let has_voted = member.trust.promises_above.is_some_and(|floor| self.epoch > floor);
         let last = match (member.trust.needs_snapshot, is_new_promise) {
             _ if condition.has_forgotten() && !has_voted => FORGOTTEN,
@@ -317,8 +318,8 @@ impl Learner {
         self.send(Packet::AckEpoch { last, current_epoch }, effects);
     }
 
-    /// The flags that this learner announces. Only a leader with `RECORDS_MOVES` uses `CLIENTS_WAIT` and
-    /// `RECONFIG`.
+    /// The flags that this learner announces. `CLIENTS_WAIT` and `RECONFIG` go only to a leader that logs the
+    /// moves of sessions (`RECORDS_MOVES`), because no other leader uses them.
     fn own_capabilities(&self, member: &Replica) -> Capabilities {
         let clients_wait = member.clients.can_resume_in(self.epoch, self.received_ms);
         let optional = Capabilities::CLIENTS_WAIT.when(clients_wait)

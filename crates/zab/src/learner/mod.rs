@@ -75,7 +75,7 @@ pub(crate) struct Learner {
     /// The election link to an elected leader has closed.
     has_lost_peer: bool,
     /// When the first dial of the leader failed.
-    refused_ms: Option<u64>,
+    first_failed_dial_ms: Option<u64>,
     pub(crate) link: Option<LinkId>,
     stage: Stage,
     /// The leader's epoch, once LEADERINFO has arrived.
@@ -83,8 +83,10 @@ pub(crate) struct Learner {
     /// The flags that the leader or master has announced.
     pub(crate) capabilities: Capabilities,
     /// The version of the configuration in NEWLEADER, until the epoch is known to be established.
-    announced: Option<i64>,
+    announced_version: Option<i64>,
+    /// When the dialling began.
     started_ms: u64,
+    /// When the last packet arrived, or a wait for the disk ended. Timeouts count from here.
     received_ms: u64,
     /// The recipients of the unanswered lease requests, oldest first.
     lease_requests: VecDeque<Recipient>,
@@ -101,7 +103,7 @@ struct DigestReports {
     /// The digest delta that was last reported to the leader.
     reported: Option<i64>,
     /// The last transaction that was committed before UPTODATE.
-    synchronised: Zxid,
+    committed_at_sync: Zxid,
 }
 
 impl Learner {
@@ -112,12 +114,12 @@ impl Learner {
             observes,
             is_appointed: false,
             has_lost_peer: false,
-            refused_ms: None,
+            first_failed_dial_ms: None,
             link: None,
             stage: Stage::Dialling { tries: 1, retry_at_ms: None },
             epoch: Epoch(0),
             capabilities: Capabilities::NONE,
-            announced: None,
+            announced_version: None,
             started_ms: now_ms,
             received_ms: now_ms,
             lease_requests: VecDeque::new(),
@@ -143,6 +145,8 @@ impl Learner {
     /// why its leader is gone: if only the link broke, the clients are disconnected when it joins the same
     /// epoch again.
     pub(crate) fn keeps_connections(&self, member: &Replica, because: EndReason) -> bool {
+        // The leader must support it too. It announces that with `RECORDS_MOVES`: it logs a transaction when
+        // a session moves to another server.
         let is_enabled =
             self.capabilities.has(Capabilities::RECORDS_MOVES) && member.config.extensions.keeps_connections;
         let has_successor =
@@ -182,7 +186,7 @@ impl Learner {
             Stage::CatchingUp(catch_up) => match packet {
                 Packet::NewLeader { epoch, config } if epoch == self.epoch => {
                     if let Some(text) = config {
-                        self.announced = member.members.announce(&text, step.effects);
+                        self.announced_version = member.members.announce(&text, step.effects);
                         if !member.members.is_dynamic() {
                             step.effects.push(Effect::ConfigSeen { text });
                         }
@@ -353,7 +357,7 @@ impl Learner {
         }
         effects.push(Effect::Serve { service, epoch: self.epoch });
         self.stage = Stage::Active { acked: committed };
-        self.digests.synchronised = committed;
+        self.digests.committed_at_sync = committed;
         self.acknowledge(member, member.history.durable(), effects);
         Ok(())
     }
@@ -531,13 +535,16 @@ impl Learner {
         if designated != self.leader {
             return Err(member.succession.pass_to(designated));
         }
-        let (me, is_direct) = (member.config.server, self.master.is_none());
-        // As the leader does at the same point of the link: see `Leading::change_roles`.
+        let me = member.config.server;
+        // The flag `RECORDS_MOVES` also means that the leader switches a learner between follower and
+        // observer on the open link (`Leading::change_roles`). It does so at this commit, so the learner does
+        // too. An observer master does not.
         if let Stage::Active { acked } = &mut self.stage
             && self.capabilities.has(Capabilities::RECORDS_MOVES)
-            && is_direct
+            && self.master.is_none()
             && member.members.has_changed_role(me, &before)
         {
+            // This server has promised a later epoch, so it must not vote in this one. It reconnects.
             if member.epochs.accepted() > self.epoch {
                 return Err(member.succession.pass_to(self.leader));
             }
@@ -554,11 +561,13 @@ impl Learner {
             Stage::Flushing { catch_up, .. }
             | Stage::SavingCurrent(catch_up)
             | Stage::AwaitUpToDate(catch_up),
-        ) = (self.announced.take(), self.stage)
+        ) = (self.announced_version.take(), self.stage)
         else {
             return Ok(());
         };
         let zxid = Zxid(version);
+        // A configuration's version is the zxid of its reconfig, or has the counter 0 at the start of an
+        // epoch.
         let is_outstanding = zxid.epoch() == self.epoch && zxid.counter() != 0 && zxid > catch_up.committed;
         if !is_outstanding
             && member.members.pending().is_some_and(|pending| pending.version == version)
@@ -574,8 +583,11 @@ impl Learner {
     /// observe.
     fn check_role(&self, member: &mut Replica) -> Outcome {
         let me = member.config.server;
-        let is_excused = self.observes && !member.members.votes(me) && member.epochs.accepted() > self.epoch;
-        if self.observes == member.members.observes(me) || is_excused {
+        // A non-voter that has promised a later epoch may join this one only as an observer (`leader_info`).
+        // Reconnecting would not change that.
+        let can_only_observe =
+            self.observes && !member.members.votes(me) && member.epochs.accepted() > self.epoch;
+        if self.observes == member.members.observes(me) || can_only_observe {
             return Ok(());
         }
         Err(member.succession.pass_to(self.leader))
@@ -599,7 +611,12 @@ impl Learner {
             && member.trust.condition() == Condition::Intact
         {
             let tail = member.history.tail();
+            // The digests matched at `trusted`. That proves the tree correct there only if a digest was
+            // really compared: for a record after the snapshot (the floor), or at the start.
             let was_verified = trusted > tail.floor() || member.trust.verified == Some(trusted);
+            // If the tree was correct at the end of an epoch and differs at the first transaction of the
+            // next, the new leader is the one that contradicts the log. Otherwise either side may be wrong,
+            // and a leader that collects digest reports lets a quorum decide.
             if was_verified && tail.ends_epoch(trusted) && !Mutation::CopyOutvotes.is_on() {
                 member.trust.set(Condition::Dissenting, zxid);
             } else if self.capabilities.has(Capabilities::COMPARES_DIGESTS) {
@@ -615,7 +632,9 @@ impl Learner {
                     self.send(PeerExtension::DigestDelta(delta).packet(), step.effects);
                 }
             }
-            Some((trusted, _)) if trusted <= self.digests.synchronised => {
+            // This leader takes no reports. If the digests last matched during the synchronisation, and the
+            // zxids jump there, the DIFF may have omitted transactions (ZOOKEEPER-4925).
+            Some((trusted, _)) if trusted <= self.digests.committed_at_sync => {
                 if let Some(next) =
                     member.history.tail().after(trusted).filter(|next| trusted.next() != Some(*next))
                 {

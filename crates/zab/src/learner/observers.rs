@@ -22,24 +22,29 @@ use zkfast_wire::{
 pub(super) struct Observers {
     epoch: Epoch,
     /// The flags that this server announces to its observers.
-    own: Capabilities,
+    capabilities: Capabilities,
     pub(super) links: LearnerLinks,
     /// How many *lease rounds* were sent and answered. A round is one lease request to the leader on behalf
     /// of all observers. At most one is in flight.
     lease_rounds: (u64, u64),
-    checked_ms: u64,
+    last_ping_ms: u64,
 }
 
 impl Observers {
     pub(super) fn new(epoch: Epoch, leader: Capabilities, now_ms: u64) -> Self {
+        // Two of the leader's flags are passed on: it logs the moves of sessions, and it orders the writes of
+        // ClickHouse Keeper's protocol.
         let records_moves = Capabilities::RECORDS_MOVES.when(leader.has(Capabilities::RECORDS_MOVES));
         let keeper_writes = Capabilities::KEEPER_WRITES.when(leader.has(Capabilities::KEEPER_WRITES));
         Self {
             epoch,
-            own: Capabilities::ZKFAST | Capabilities::OBSERVER_MASTER | records_moves | keeper_writes,
+            capabilities: Capabilities::ZKFAST
+                | Capabilities::OBSERVER_MASTER
+                | records_moves
+                | keeper_writes,
             links: LearnerLinks::default(),
             lease_rounds: (0, 0),
-            checked_ms: now_ms,
+            last_ping_ms: now_ms,
         }
     }
 
@@ -60,7 +65,7 @@ impl Observers {
                 return Err(EndReason::MasterBehind);
             }
             (Stage::AwaitAckEpoch, Packet::AckEpoch { last, .. }) => {
-                progress.epoch_acked(link, last, self.own, step.effects);
+                progress.epoch_acked(link, last, self.capabilities, step.effects);
                 return self.synchronise(member, link, last, step);
             }
             (Stage::AwaitReceipt { through }, packet) if PeerExtension::SnapshotReceipt.is(&packet) => {
@@ -106,7 +111,7 @@ impl Observers {
         }
         let progress = &mut self.links[link];
         progress.introduce(&info);
-        progress.send_leader_info(link, self.epoch, self.own, effects);
+        progress.send_leader_info(link, self.epoch, self.capabilities, effects);
         Ok(())
     }
 
@@ -175,9 +180,9 @@ impl Observers {
     /// Retries the observers that were ahead. Every half tick, also closes the silent links and sends a PING
     /// on the others, to collect session touches.
     pub(super) fn tick(&mut self, member: &Replica, step: &mut Step) {
-        let is_ping_due = overdue(step.now_ms, self.checked_ms, member.deadlines.half_tick);
+        let is_ping_due = overdue(step.now_ms, self.last_ping_ms, member.deadlines.half_tick);
         if is_ping_due {
-            self.checked_ms = step.now_ms;
+            self.last_ping_ms = step.now_ms;
         }
         for link in self.links.iter().map(|(link, _)| *link).collect::<Vec<_>>() {
             let progress = &self.links[link];

@@ -46,7 +46,7 @@ pub(crate) struct LeaderWatch {
     /// The role in which the learner got its first heartbeat.
     pub(super) observes: bool,
     /// The leader's latest heartbeat.
-    last: Heartbeat,
+    last_heartbeat: Heartbeat,
     clock: RunningClock,
     /// Part of a packet has arrived since the last tick.
     is_receiving: bool,
@@ -55,6 +55,7 @@ pub(crate) struct LeaderWatch {
     /// When the leader was last heard, the other voters that ran were a quorum. Otherwise this server's
     /// clients have nowhere to go.
     can_others_serve: bool,
+    /// When this server last reported that it misses the leader.
     reported_ms: Option<u64>,
     /// When the leader last answered on the election link.
     answered_ms: Option<u64>,
@@ -67,7 +68,7 @@ impl LeaderWatch {
         Self {
             leadership,
             observes,
-            last: first,
+            last_heartbeat: first,
             clock: RunningClock::new(now_ms),
             is_receiving: false,
             silent_ms: 0,
@@ -80,7 +81,7 @@ impl LeaderWatch {
     }
 
     pub(super) const fn note_heartbeat(&mut self, heartbeat: Heartbeat) {
-        self.last = heartbeat;
+        self.last_heartbeat = heartbeat;
     }
 
     pub(crate) const fn note_receiving(&mut self) {
@@ -96,13 +97,14 @@ impl LeaderWatch {
     pub(super) fn tick(&mut self, member: &mut Replica, received_ms: u64, step: &mut Step) -> Outcome {
         let is_heard = std::mem::take(&mut self.is_receiving) || self.clock.is_recent(received_ms);
         self.silent_ms += self.clock.tick(step.now_ms);
-        if is_heard || self.last.timeout_ms == 0 {
+        if is_heard || self.last_heartbeat.timeout_ms == 0 {
             // The leader's `unheard_ms` is only an upper bound, because it includes the time in which this
             // server was stalled.
-            let unheard_ms = if Mutation::UnheardIgnored.is_on() { 0 } else { self.last.unheard_ms };
+            let unheard_ms =
+                if Mutation::UnheardIgnored.is_on() { 0 } else { self.last_heartbeat.unheard_ms };
             self.silent_ms = self.silent_ms.min(unheard_ms);
         }
-        let (silent_ms, timeout_ms) = (self.silent_ms, self.last.timeout_ms);
+        let (silent_ms, timeout_ms) = (self.silent_ms, self.last_heartbeat.timeout_ms);
         for absence in self.absent.values_mut() {
             absence.first_silent_ms = absence.first_silent_ms.min(silent_ms);
             absence.last_silent_ms = absence.last_silent_ms.min(silent_ms);
@@ -123,6 +125,8 @@ impl LeaderWatch {
                 member.send_remark(Remark::Missed(self.leadership), self.leadership.leader, step.effects);
             }
         }
+        // After a long silence on both links, this server leaves without a quorum, so that its clients move
+        // to the others.
         let is_cut_off = overdue(silent_ms, timeout_ms, OUTAGE_MS)
             && self.answered_ms.is_none_or(|at_ms| overdue(step.now_ms, at_ms, timeout_ms));
         if is_cut_off && self.can_others_serve { Err(EndReason::Unreachable) } else { Ok(()) }
@@ -130,7 +134,7 @@ impl LeaderWatch {
 
     /// The earliest time at which a tick can report the leader as missed.
     pub(super) fn missed_from_ms(&self) -> u64 {
-        match self.last.timeout_ms {
+        match self.last_heartbeat.timeout_ms {
             0 => u64::MAX,
             timeout_ms => {
                 self.clock.ticked_ms() + (timeout_ms / (BACKOFF_FACTOR + 1)).saturating_sub(self.silent_ms)
@@ -146,15 +150,15 @@ impl LeaderWatch {
         misses: bool,
         now_ms: u64,
     ) -> Outcome {
-        let is_elsewhere = notification.state == ServerState::Looking
+        let has_left_leader = notification.state == ServerState::Looking
             || notification.leader != self.leadership.leader
             || notification.peer_epoch > self.leadership.epoch;
-        if from == self.leadership.leader && !is_elsewhere {
+        if from == self.leadership.leader && !has_left_leader {
             self.answered_ms = Some(now_ms);
         }
         let first_silent_ms = self.absence(from, now_ms).map_or(self.silent_ms, |run| run.first_silent_ms);
         // A voter that abstains would not help to elect another leader.
-        if misses || is_elsewhere && notification.zxid != Zxid(-1) {
+        if misses || has_left_leader && notification.zxid != Zxid(-1) {
             self.absent
                 .insert(from, Absence { first_silent_ms, last_silent_ms: self.silent_ms, at_ms: now_ms });
         } else {
@@ -166,12 +170,12 @@ impl LeaderWatch {
     /// The voter's current absence. A voter repeats its report while it applies, and each counts for half a
     /// timeout.
     fn absence(&self, voter: ServerId, now_ms: u64) -> Option<&Absence> {
-        self.absent.get(&voter).filter(|run| !overdue(now_ms, run.at_ms, self.last.timeout_ms / 2))
+        self.absent.get(&voter).filter(|run| !overdue(now_ms, run.at_ms, self.last_heartbeat.timeout_ms / 2))
     }
 
     /// After the timeout, deposes the leader if this server and the absent voters can elect another one.
     fn judge(&self, member: &mut Replica, now_ms: u64) -> Outcome {
-        let (me, timeout_ms) = (member.config.server, self.last.timeout_ms);
+        let (me, timeout_ms) = (member.config.server, self.last_heartbeat.timeout_ms);
         if timeout_ms == 0 || self.silent_ms < timeout_ms || !member.members.votes(me) {
             return Ok(());
         }
