@@ -22,7 +22,8 @@ pub fn client_config(keys: &TlsKeys, verifies_host: bool) -> Result<Arc<ClientCo
         ConfigError::new("no authority is trusted", format!("Set {prefix}trustStore.location."))
     })?;
     let trust = Arc::new(trust(trust_store, keys)?);
-    let verifier = Verifier { trust, is_needed: true, host: None, checks_name: verifies_host, refusal: None };
+    let verifier =
+        Verifier { trust, needs_certificate: true, host: None, checks_name: verifies_host, refusal: None };
     let own = keys.key_store.as_ref().map(own_keys).transpose()?;
     let versions = versions(keys);
     let builder = ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&versions);

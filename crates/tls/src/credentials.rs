@@ -67,14 +67,14 @@ struct LoadedFiles {
     /// A builder for each key exchange group, which allows only that group.
     server_builders_by_group: Vec<(NamedGroup, ConfigBuilder<ServerConfig, WantsVerifier>)>,
     client_builder: ConfigBuilder<ClientConfig, WantsVerifier>,
-    client_auth: ClientAuth,
 }
 
 /// The state of the files at the last successful load, and of the periodic check.
 #[derive(Debug)]
 struct FileCheck {
+    /// One for each store, password file and CRL file. `None` for a file that cannot be found.
     stamps: Vec<Option<FileStamp>>,
-    checked_at: Instant,
+    last_check: Instant,
     /// The last message logged about unusable files.
     last_error: String,
 }
@@ -92,13 +92,17 @@ impl Credentials {
         let stamps = stamps(keys);
         let current = Arc::new(RwLock::new(Arc::new(read(keys, false)?)));
         let files =
-            Arc::new(Mutex::new(FileCheck { stamps, checked_at: Instant::now(), last_error: String::new() }));
+            Arc::new(Mutex::new(FileCheck { stamps, last_check: Instant::now(), last_error: String::new() }));
         Ok(Self { keys: keys.clone(), current, files, members: MemberHosts::default(), group: None })
     }
 
-    /// The same credentials for a connection whose peer's certificate may name one of `hosts`.
-    pub(crate) fn with_member_hosts(&self, hosts: &[String], at_any_address: bool) -> Self {
-        Self { members: MemberHosts { hosts: hosts.to_vec(), at_any_address }, ..self.clone() }
+    /// The same credentials for a connection whose peer's certificate may name one of the `members`.
+    /// With `skips_checks`, it need not name any host.
+    pub(crate) fn for_member(&self, members: MemberHosts, skips_checks: bool) -> Self {
+        let mut credentials = Self { members, ..self.clone() };
+        credentials.keys.hosts.of_called &= !skips_checks;
+        credentials.keys.hosts.of_callers &= !skips_checks;
+        credentials
     }
 
     /// The same credentials for a connection that begins with `received`. If those bytes contain the whole
@@ -109,10 +113,6 @@ impl Credentials {
             Poll::Ready(group) => Self { group, ..self.clone() },
             Poll::Pending => self.clone(),
         }
-    }
-
-    pub(crate) fn disable_host_checks(&mut self) {
-        (self.keys.hosts.of_called, self.keys.hosts.of_callers) = (false, false);
     }
 
     /// The check of the peer at `address`, which was dialled as one of the `called` hosts.
@@ -168,7 +168,7 @@ impl Credentials {
         let loaded = self.loaded();
         let verifier =
             self.verifier(&loaded, None).map(|verifier| Arc::new(Verifier { refusal: None, ..verifier }));
-        loaded.server_config(verifier, self.group)
+        loaded.server_config(verifier, self.keys.client_auth, self.group)
     }
 
     /// Like [`Self::current`], for one connection whose peer may also be one that `other` trusts; `None`
@@ -177,15 +177,16 @@ impl Credentials {
         let loaded = self.loaded();
         let either = EitherStore::new(self.verifier(&loaded, None)?, other.verifier(&other.loaded(), None)?);
         let either = Arc::new(either);
-        Some((loaded.server_config(Some(either.clone()), self.group), either))
+        Some((loaded.server_config(Some(either.clone()), self.keys.client_auth, self.group), either))
     }
 
     /// The server side of one connection, with its own verifier, which records why the peer is refused.
     pub(crate) fn accept(&self, host: Option<HostCheck>) -> Result<Channel, Error> {
         let loaded = self.loaded();
         let verifier = self.verifier(&loaded, host).map(Arc::new);
-        let shared = verifier.clone();
-        Channel::accepting(Box::new(move |group| loaded.server_config(shared.clone(), group)), verifier)
+        let (shared, client_auth) = (verifier.clone(), self.keys.client_auth);
+        let configure = move |group| loaded.server_config(shared.clone(), client_auth, group);
+        Channel::accepting(Box::new(configure), verifier)
     }
 
     /// The client side of a connection to `address`, which was dialled as one of `hosts`. The client sends first, so start the
@@ -203,9 +204,9 @@ impl Credentials {
     }
 
     fn verifier(&self, loaded: &LoadedFiles, host: Option<HostCheck>) -> Option<Verifier> {
-        let is_needed = self.keys.client_auth == ClientAuth::Need;
+        let needs_certificate = self.keys.client_auth == ClientAuth::Need;
         let trust = loaded.trust.clone()?;
-        Some(Verifier { trust, is_needed, host, checks_name: false, refusal: Some(OnceLock::new()) })
+        Some(Verifier { trust, needs_certificate, host, checks_name: false, refusal: Some(OnceLock::new()) })
     }
 
     fn loaded(&self) -> Arc<LoadedFiles> {
@@ -219,10 +220,10 @@ impl Credentials {
     }
 
     fn reload_if_changed(&self, files: &mut FileCheck) {
-        if files.checked_at.elapsed() < CHECK_INTERVAL {
+        if files.last_check.elapsed() < CHECK_INTERVAL {
             return;
         }
-        files.checked_at = Instant::now();
+        files.last_check = Instant::now();
         // Take the stamps before reading, so that a concurrent change causes another reload.
         let stamps = stamps(&self.keys);
         if stamps == files.stamps {
@@ -313,14 +314,7 @@ fn read(keys: &TlsKeys, must_be_valid: bool) -> Result<LoadedFiles, ConfigError>
     let store =
         keys.trust_store.as_ref().filter(|_| keys.client_auth != ClientAuth::None || keys.is_quorum());
     let trust = store.map(|store| trust(store, keys)).transpose()?.map(Arc::new);
-    let loaded = LoadedFiles {
-        own,
-        trust,
-        server_builder,
-        server_builders_by_group,
-        client_builder,
-        client_auth: keys.client_auth,
-    };
+    let loaded = LoadedFiles { own, trust, server_builder, server_builders_by_group, client_builder };
     loaded.log_certificates(&key_store.location);
     Ok(loaded)
 }
@@ -329,11 +323,12 @@ impl LoadedFiles {
     fn server_config(
         &self,
         verifier: Option<Arc<impl ClientCertVerifier + 'static>>,
+        client_auth: ClientAuth,
         group: Option<NamedGroup>,
     ) -> Arc<ServerConfig> {
         let narrowed = self.server_builders_by_group.iter().find(|(name, _)| Some(*name) == group);
         let builder = narrowed.map_or(&self.server_builder, |(_, builder)| builder).clone();
-        let builder = match verifier.filter(|_| self.client_auth != ClientAuth::None) {
+        let builder = match verifier.filter(|_| client_auth != ClientAuth::None) {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };

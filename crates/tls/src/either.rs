@@ -41,7 +41,7 @@ impl EitherStore {
 
 impl ClientCertVerifier for EitherStore {
     fn client_auth_mandatory(&self) -> bool {
-        self.first.is_needed
+        self.first.needs_certificate
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

@@ -52,7 +52,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const ALERT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval between checks for timed-out handshakes.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Gives a handshake thread a third of the scheduler weight of other threads, so that established clients have priority.
 const NICE: i32 = 5;
@@ -159,7 +159,7 @@ impl<G: Send + 'static> Handshakes<G> {
                 last_token: 0,
                 in_progress: VecDeque::new(),
                 unstarted: VecDeque::new(),
-                swept: Instant::now(),
+                last_timeout_check: Instant::now(),
                 buffer: vec![0; 16 << 10].into_boxed_slice(),
             };
             std::thread::Builder::new().name(format!("handshake-{index}")).spawn(move || worker.run())?;
@@ -228,6 +228,7 @@ struct Caller<G> {
     /// `None` while the client waits for the server.
     timeout: Duration,
     waiting_since: Option<Instant>,
+    /// epoll has reported that the client has disconnected.
     is_gone: bool,
     received_bytes: usize,
 }
@@ -239,12 +240,13 @@ struct HandshakeThread<G> {
     detection_timeout: Duration,
     on_finished: OnFinished<G>,
     epoll: OwnedFd,
+    /// The connections, by their epoll token. Tokens count up, and are never reused.
     callers: HashMap<u64, Caller<G>>,
     last_token: u64,
     /// Connections with input to process; handshakes in progress come before new ones.
     in_progress: VecDeque<u64>,
     unstarted: VecDeque<u64>,
-    swept: Instant,
+    last_timeout_check: Instant,
     buffer: Box<[u8]>,
 }
 
@@ -258,18 +260,18 @@ impl<G: Send + 'static> HandshakeThread<G> {
             if let Some(token) = self.in_progress.pop_front().or_else(|| self.unstarted.pop_front()) {
                 self.step(token);
             }
-            self.sweep();
+            self.end_timed_out();
         }
     }
 
     /// Waits for connections to become readable, and queues them.
     fn wait(&mut self) {
         let zero = rustix::time::Timespec { tv_sec: 0, tv_nsec: 0 };
-        let sweep = rustix::time::Timespec { tv_nsec: SWEEP_INTERVAL.as_nanos() as i64, ..zero };
+        let interval = rustix::time::Timespec { tv_nsec: TIMEOUT_CHECK_INTERVAL.as_nanos() as i64, ..zero };
         let limit = match (self.in_progress.is_empty() && self.unstarted.is_empty(), self.callers.is_empty())
         {
             (false, _) => Some(&zero),
-            (true, false) => Some(&sweep),
+            (true, false) => Some(&interval),
             (true, true) => None,
         };
         let mut events = [const { MaybeUninit::uninit() }; 256];
@@ -404,11 +406,11 @@ impl<G: Send + 'static> HandshakeThread<G> {
     }
 
     /// Ends the handshakes that have timed out.
-    fn sweep(&mut self) {
-        if self.swept.elapsed() < SWEEP_INTERVAL {
+    fn end_timed_out(&mut self) {
+        if self.last_timeout_check.elapsed() < TIMEOUT_CHECK_INTERVAL {
             return;
         }
-        self.swept = Instant::now();
+        self.last_timeout_check = Instant::now();
         let is_late =
             |caller: &Caller<G>| caller.waiting_since.is_some_and(|since| since.elapsed() > caller.timeout);
         let late: Vec<u64> =
@@ -483,6 +485,6 @@ impl<G> Caller<G> {
     /// Sends as much pending output as the socket accepts. False if the connection is broken.
     fn send_unsent(&mut self) -> bool {
         let Some(channel) = &mut self.channel else { return true };
-        channel.unsent.is_empty() || stream::send_unsent(&mut Descriptor::new(&self.socket), channel)
+        stream::send_unsent(&mut Descriptor::new(&self.socket), channel)
     }
 }

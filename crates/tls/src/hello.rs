@@ -5,7 +5,7 @@
 //! slower group. rustls is therefore configured with the one group that is chosen here. It still validates
 //! the whole message.
 
-use crate::provider;
+use crate::{fields::FieldReader, provider};
 use rustls::NamedGroup;
 use std::task::Poll;
 
@@ -31,7 +31,7 @@ const RECORDS_MAX: usize = 32;
 /// that the client supports. `None` if the ClientHello is malformed, too long or has no supported group.
 /// Pending while it is incomplete.
 pub(crate) fn choose_group(received: &[u8]) -> Poll<Option<NamedGroup>> {
-    let (mut records, mut message) = (Fields(received), Vec::new());
+    let (mut records, mut message) = (FieldReader(received), Vec::new());
     for _ in 0..RECORDS_MAX {
         if records.0.first().is_some_and(|kind| *kind != HANDSHAKE) {
             break;
@@ -42,7 +42,7 @@ pub(crate) fn choose_group(received: &[u8]) -> Poll<Option<NamedGroup>> {
         };
         message.extend_from_slice(fragment.0);
         let [CLIENT_HELLO, rest @ ..] = &message[..] else { break };
-        if let Some(body) = Fields(rest).vector(3) {
+        if let Some(body) = FieldReader(rest).vector(3) {
             return Poll::Ready(best_group(body));
         }
     }
@@ -50,11 +50,11 @@ pub(crate) fn choose_group(received: &[u8]) -> Poll<Option<NamedGroup>> {
 }
 
 /// Whether `rest` begins with the length of a record that is too long.
-fn has_impossible_length(rest: &Fields<'_>) -> bool {
+fn has_impossible_length(rest: &FieldReader<'_>) -> bool {
     matches!(rest.0, [high, low, ..] if usize::from(u16::from_be_bytes([*high, *low])) > FRAGMENT_BYTES_MAX)
 }
 
-fn best_group(mut hello: Fields<'_>) -> Option<NamedGroup> {
+fn best_group(mut hello: FieldReader<'_>) -> Option<NamedGroup> {
     hello.take(FIXED_BYTES)?;
     let (_session, _suites, _compressions) = (hello.vector(1)?, hello.vector(2)?, hello.vector(1)?);
     let mut extensions = hello.vector(2)?;
@@ -63,10 +63,10 @@ fn best_group(mut hello: Fields<'_>) -> Option<NamedGroup> {
         let mut content = extensions.vector(2)?;
         if kind == SUPPORTED_GROUPS {
             let mut groups = content.vector(2)?;
-            supported.extend(std::iter::from_fn(|| groups.group()));
+            supported.extend(std::iter::from_fn(|| next_group(&mut groups)));
         } else if kind == KEY_SHARE {
             let mut shares = content.vector(2)?;
-            while let Some(group) = shares.group() {
+            while let Some(group) = next_group(&mut shares) {
                 shares.vector(2)?;
                 shared.push(group);
             }
@@ -77,27 +77,8 @@ fn best_group(mut hello: Fields<'_>) -> Option<NamedGroup> {
     common.min_by_key(|group| !shared.contains(group))
 }
 
-/// The bytes that are still to be read. Each method returns `None` if they are too few.
-#[derive(Clone, Copy)]
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        self.0.split_off(..count)
-    }
-
-    /// A vector whose length has `length_bytes`. An incomplete one is not consumed.
-    fn vector(&mut self, length_bytes: usize) -> Option<Self> {
-        let mut rest = *self;
-        let length = rest.take(length_bytes)?.iter().fold(0, |high, low| high << 8 | usize::from(*low));
-        let content = rest.take(length)?;
-        *self = rest;
-        Some(Self(content))
-    }
-
-    fn group(&mut self) -> Option<NamedGroup> {
-        Some(u16::from_be_bytes(self.take(2)?.try_into().ok()?).into())
-    }
+fn next_group(fields: &mut FieldReader<'_>) -> Option<NamedGroup> {
+    Some(NamedGroup::from(fields.number(2)? as u16))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ mod channel;
 mod client;
 mod credentials;
 mod either;
+mod fields;
 pub mod fuzzing;
 mod handshakes;
 mod hello;

@@ -54,8 +54,8 @@ struct RevocationList {
 struct Scope {
     /// The names of its distribution point, if it has one.
     points: Vec<PointName>,
-    is_for_leaves: bool,
-    is_for_authorities: bool,
+    has_only_leaves: bool,
+    has_only_authorities: bool,
 }
 
 /// A name of a distribution point, in the form in which it is compared.
@@ -87,8 +87,7 @@ impl Revocations {
         parsed: &ParsedCertificate<'_>,
         now: OffsetDateTime,
     ) -> Result<(), Rejection> {
-        let name = names::canonical(parsed.fields.issuer);
-        let lists = || self.lists.iter().filter(|list| list.issuer == name);
+        let lists = || self.lists.iter().filter(|list| list.issuer == parsed.issuer);
         let (key, issuer) = (&self.key, names::logged(parsed.fields.issuer));
         if lists().any(|list| list.serials.contains(unsigned(parsed.fields.serial))) {
             return Err(parsed.refusal(Defect::Revoked, &format!("is revoked, says {key}: issue a new one")));
@@ -201,7 +200,7 @@ fn point_names(fields: &mut Elements<'_>, issuer: &[u8]) -> Vec<PointName> {
 fn points_of(parsed: &ParsedCertificate<'_>) -> Vec<PointName> {
     let issuer = parsed.fields.issuer;
     let Some(mut extension) = parsed.extension(DISTRIBUTION_POINTS) else {
-        return vec![PointName::Directory(names::canonical(issuer))];
+        return vec![PointName::Directory(parsed.issuer.clone())];
     };
     let points = extension.value.open(tag::SEQUENCE).into_iter().flatten();
     let sufficient = points.filter_map(|point| {
@@ -216,19 +215,21 @@ fn points_of(parsed: &ParsedCertificate<'_>) -> Vec<PointName> {
 impl Scope {
     fn parse(mut value: Elements<'_>, issuer: &[u8]) -> Option<Self> {
         let mut fields = value.open(tag::SEQUENCE)?;
+        // A distribution point without a readable name is malformed, and further fields are not supported.
         let has_point = { fields }.open(tag::CONTEXT_0).is_some();
         let points = point_names(&mut fields, issuer);
-        let (is_for_leaves, is_for_authorities) =
+        let (has_only_leaves, has_only_authorities) =
             (fields.flag(tag::IMPLICIT_0 + 1), fields.flag(tag::IMPLICIT_0 + 2));
         (fields.is_empty() && has_point != points.is_empty()).then_some(Self {
             points,
-            is_for_leaves,
-            is_for_authorities,
+            has_only_leaves,
+            has_only_authorities,
         })
     }
 
     fn covers(&self, parsed: &ParsedCertificate<'_>) -> bool {
-        let is_left_out = if parsed.is_authority() { self.is_for_leaves } else { self.is_for_authorities };
+        let is_left_out =
+            if parsed.is_authority() { self.has_only_leaves } else { self.has_only_authorities };
         let is_named =
             self.points.is_empty() || points_of(parsed).iter().any(|name| self.points.contains(name));
         is_named && !is_left_out

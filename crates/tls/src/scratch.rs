@@ -4,7 +4,7 @@
 //! to 31 bytes after the source, modulo 4 KiB. The buffers of rustls usually begin at a page, and a record's
 //! header and tag shift the data by just such a distance. So this buffer begins in the middle of a page.
 
-use std::ops::{Deref, DerefMut, Range};
+use std::ops::Range;
 
 const PAGE_BYTES: usize = 4096;
 
@@ -20,18 +20,9 @@ impl Scratch {
         let start = (PAGE_BYTES / 2).wrapping_sub(memory.as_ptr().addr()) % PAGE_BYTES;
         Self { memory, range: start..start + bytes }
     }
-}
 
-impl Deref for Scratch {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.memory[self.range.clone()]
-    }
-}
-
-impl DerefMut for Scratch {
-    fn deref_mut(&mut self) -> &mut [u8] {
+    #[inline]
+    pub(crate) fn bytes(&mut self) -> &mut [u8] {
         &mut self.memory[self.range.clone()]
     }
 }

@@ -70,7 +70,7 @@ impl SharedStream {
     /// Sends encrypted bytes left over from an earlier write. Returns whether any are still pending.
     pub fn push(&self) -> io::Result<bool> {
         let Some(mut channel) = self.channel() else { return Ok(false) };
-        if !channel.unsent.is_empty() && !send_unsent(&mut Descriptor::new(&self.socket), &mut channel) {
+        if !send_unsent(&mut Descriptor::new(&self.socket), &mut channel) {
             return Err(ErrorKind::BrokenPipe.into());
         }
         Ok(!channel.unsent.is_empty())
@@ -221,7 +221,8 @@ impl Write for &SharedStream {
         let mut socket = Descriptor::new(&self.socket);
         let mut pieces = slices.iter().flat_map(|slice| slice.chunks(PLAIN_BYTES_MAX)).peekable();
         let mut taken = 0;
-        GATHERED.with_borrow_mut(|gathered| {
+        GATHERED.with_borrow_mut(|scratch| {
+            let gathered = scratch.bytes();
             while pieces.peek().is_some() && taken < WRITE_BYTES_MAX {
                 let mut length = 0;
                 while let Some(piece) = pieces.next_if(|piece| length + piece.len() <= PLAIN_BYTES_MAX) {

@@ -196,7 +196,8 @@ pub(crate) fn receive_decrypted(
     if channel.state == ChannelState::Closed {
         return Received::End;
     }
-    RECORDS.with_borrow_mut(|records| {
+    RECORDS.with_borrow_mut(|scratch| {
+        let records = scratch.bytes();
         // Plaintext is shorter than its records, so it fits into the buffer.
         let capacity = records.len().min(buffer.len());
         let kept = channel.restore(&mut records[..capacity]);
@@ -208,7 +209,7 @@ pub(crate) fn receive_decrypted(
             taken += bytes.len();
         });
         // Send any pending alert or response to a key update.
-        let is_sent = channel.unsent.is_empty() || send_unsent(socket, channel);
+        let is_sent = send_unsent(socket, channel);
         if let Err(error) = decrypted {
             log::debug!("a TLS connection ends: {}", reason(&error));
             channel.failure = Some(error);
@@ -236,11 +237,12 @@ pub(crate) fn send_encrypted(
     channel: &mut Channel,
     bytes: &[u8],
 ) -> Sent {
-    if !channel.unsent.is_empty() && !send_unsent(socket, channel) {
+    if !send_unsent(socket, channel) {
         return Sent::Broken;
     }
     let mut taken = 0;
-    RECORDS.with_borrow_mut(|records| {
+    RECORDS.with_borrow_mut(|scratch| {
+        let records = scratch.bytes();
         while taken < bytes.len() && channel.unsent.is_empty() {
             let (plain_bytes, encrypted) = match channel.encrypt(&bytes[taken..], records) {
                 Ok((plain_bytes, count)) => (plain_bytes, &records[..count]),
@@ -260,17 +262,16 @@ pub(crate) fn send_encrypted(
 }
 
 /// Sends as much pending output as the socket accepts. False if the connection is broken.
+#[inline]
 pub(crate) fn send_unsent(socket: &mut Descriptor<impl AsFd>, channel: &mut Channel) -> bool {
-    match socket.send(&channel.unsent) {
-        Sent::Bytes(count) => {
-            channel.unsent.drain(..count);
-            if channel.unsent.is_empty() {
-                channel.unsent = Vec::new();
-            }
-            true
+    if !channel.unsent.is_empty() {
+        let Sent::Bytes(count) = socket.send(&channel.unsent) else { return false };
+        channel.unsent.drain(..count);
+        if channel.unsent.is_empty() {
+            channel.unsent = Vec::new();
         }
-        Sent::Broken => false,
     }
+    true
 }
 
 impl<S: AsFd> Descriptor<S> {

@@ -106,14 +106,14 @@ impl Trust {
         if is_trusted(leaf, &names::canonical(certificate.subject)) {
             return Ok(());
         }
-        let mut presented = vec![PeerCertificate::of(&certificate)?];
+        let mut presented = vec![ParsedCertificate::of(&certificate)?];
         for der in others {
             // An unparsable certificate may not be needed for the chain.
-            let other = parse(der).and_then(|other| PeerCertificate::of(&other));
+            let other = parse(der).and_then(|other| ParsedCertificate::of(&other));
             presented.extend(other.ok().filter(|other| !is_trusted(der, &other.subject)));
         }
         let mut search = Search { trust: self, role, now, steps: 0, signatures: 0, failure: None };
-        if search.extend(&presented, &mut vec![0]) {
+        if search.find_chain(&presented, &mut vec![0]) {
             return Ok(());
         }
         Err(search.failure.expect("every dead end is noted").1)
@@ -132,26 +132,9 @@ pub(crate) fn parse(der: &[u8]) -> Result<Certificate<'_>, Rejection> {
 /// The certificate's public key, if its type is supported.
 pub(crate) fn key_of<'a>(certificate: &Certificate<'a>) -> Result<PublicKey<'a>, Rejection> {
     PublicKey::of(certificate).map_err(|kind| {
-        Rejection::of(
-            certificate,
-            Defect::Other,
-            &format!("has {kind}, which is not accepted: use {GOOD_KEYS}"),
-        )
+        let rest = format!("has {kind}, which is not accepted: use {GOOD_KEYS}");
+        Rejection::of(certificate, Defect::Other, &rest)
     })
-}
-
-/// A certificate that came with the handshake.
-struct PeerCertificate<'a> {
-    parsed: ParsedCertificate<'a>,
-    subject: Canonical,
-    issuer: Canonical,
-}
-
-impl<'a> PeerCertificate<'a> {
-    fn of(certificate: &Certificate<'a>) -> Result<Self, Rejection> {
-        let [subject, issuer] = [certificate.subject, certificate.issuer].map(names::canonical);
-        Ok(Self { parsed: ParsedCertificate::of(certificate)?, subject, issuer })
-    }
 }
 
 /// How far a chain came before it failed. The failure that came furthest is reported.
@@ -167,16 +150,18 @@ struct Search<'a> {
     trust: &'a Trust,
     role: TlsRole,
     now: OffsetDateTime,
+    /// The issuer candidates tried, and the signatures verified, so far.
     steps: usize,
     signatures: usize,
+    /// The failure of the chain that came furthest.
     failure: Option<(Stage, Rejection)>,
 }
 
 impl Search<'_> {
     /// Whether a good chain begins with `path`: indexes into `presented`, the leaf first.
-    fn extend(&mut self, presented: &[PeerCertificate<'_>], path: &mut Vec<usize>) -> bool {
+    fn find_chain(&mut self, presented: &[ParsedCertificate<'_>], path: &mut Vec<usize>) -> bool {
         let top = &presented[*path.last().expect("the leaf at least")];
-        let chain: Vec<_> = path.iter().rev().map(|index| &presented[*index].parsed).collect();
+        let chain: Vec<_> = path.iter().rev().map(|index| &presented[*index]).collect();
         for anchor in self.trust.with_subject(&top.issuer) {
             match self.check(anchor, &chain, presented) {
                 Ok(()) => return true,
@@ -191,7 +176,7 @@ impl Search<'_> {
             {
                 self.steps += 1;
                 path.push(index);
-                if self.extend(presented, path) {
+                if self.find_chain(presented, path) {
                     return true;
                 }
                 path.pop();
@@ -200,9 +185,9 @@ impl Search<'_> {
         let rest = format!(
             "is signed by no authority of {}: its chain ends at {}. Trust that one, or have the peer show its intermediates too",
             self.trust.key,
-            names::logged(top.parsed.fields.issuer)
+            names::logged(top.fields.issuer)
         );
-        self.note_failure(Stage::Names, presented[0].parsed.refusal(Defect::Issuer, &rest));
+        self.note_failure(Stage::Names, presented[0].refusal(Defect::Issuer, &rest));
         false
     }
 
@@ -218,7 +203,7 @@ impl Search<'_> {
         &mut self,
         anchor: &[u8],
         chain: &[&ParsedCertificate<'_>],
-        presented: &[PeerCertificate<'_>],
+        presented: &[ParsedCertificate<'_>],
     ) -> Result<(), (Stage, Rejection)> {
         let at_signatures = |refusal| (Stage::Signatures, refusal);
         let anchor =
@@ -239,35 +224,33 @@ impl Search<'_> {
         &mut self,
         above: &[&ParsedCertificate<'_>],
         parsed: &ParsedCertificate<'_>,
-        presented: &[PeerCertificate<'_>],
+        presented: &[ParsedCertificate<'_>],
     ) -> Result<(), Rejection> {
         let trust = self.trust;
         let Some(lists) = &trust.revocations else { return Ok(()) };
-        let name = names::canonical(parsed.fields.issuer);
         let trusted: Vec<_> = trust
-            .with_subject(&name)
+            .with_subject(&parsed.issuer)
             .iter()
             .filter_map(|der| ParsedCertificate::of(&parse(der).ok()?).ok())
             .collect();
-        let in_chain = above.iter().copied().filter(|other| names::canonical(other.fields.subject) == name);
+        let in_chain = above.iter().copied().filter(|other| other.subject == parsed.issuer);
         let signers: Vec<_> = in_chain.chain(&trusted).collect();
         let Err(refusal) = lists.check(&signers, parsed, self.now) else { return Ok(()) };
-        let is_covered = presented.iter().filter(|other| other.subject == name).any(|other| {
-            self.is_valid_signer(above, other) && lists.check(&[&other.parsed], parsed, self.now).is_ok()
+        let is_covered = presented.iter().filter(|other| other.subject == parsed.issuer).any(|other| {
+            self.is_valid_signer(above, other) && lists.check(&[other], parsed, self.now).is_ok()
         });
         if is_covered { Ok(()) } else { Err(refusal) }
     }
 
     /// Whether a certificate of the validated chain `above` has issued `signer`, and has not revoked it.
-    fn is_valid_signer(&mut self, above: &[&ParsedCertificate<'_>], signer: &PeerCertificate<'_>) -> bool {
-        let parsed = &signer.parsed;
-        parsed.check_dates(self.now).is_ok()
-            && parsed.check_critical().is_ok()
+    fn is_valid_signer(&mut self, above: &[&ParsedCertificate<'_>], signer: &ParsedCertificate<'_>) -> bool {
+        signer.check_dates(self.now).is_ok()
+            && signer.check_critical().is_ok()
             && above.iter().enumerate().any(|(index, issuer)| {
                 self.signatures < SIGNATURES_MAX
-                    && names::canonical(issuer.fields.subject) == signer.issuer
-                    && self.check_signature(issuer, parsed).is_ok()
-                    && self.check_revocation(&above[..=index], parsed, &[]).is_ok()
+                    && issuer.subject == signer.issuer
+                    && self.check_signature(issuer, signer).is_ok()
+                    && self.check_revocation(&above[..=index], signer, &[]).is_ok()
             })
     }
 

@@ -25,7 +25,7 @@ use time::OffsetDateTime;
 pub(crate) struct Verifier {
     pub(crate) trust: Arc<Trust>,
     /// A client without a certificate is refused.
-    pub(crate) is_needed: bool,
+    pub(crate) needs_certificate: bool,
     /// `None` where the peer's address is not checked.
     pub(crate) host: Option<HostCheck>,
     /// A server's certificate must have the name that rustls was given for the connection.
@@ -146,7 +146,7 @@ impl ServerCertVerifier for ExpectedServer {
 
 impl ClientCertVerifier for Verifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.is_needed
+        self.needs_certificate
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

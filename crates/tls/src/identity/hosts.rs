@@ -24,11 +24,15 @@ pub fn is_named(certificate: &Certificate<'_>, host: &str) -> bool {
 pub fn alternative_hosts(der: &[u8]) -> Option<Vec<String>> {
     let text = |entry: Element<'_>| match entry.tag {
         NAME => String::from_utf8(entry.content.to_vec()).ok(),
-        ADDRESS if let Some(bytes) = entry.content.as_array::<4>() => Some(IpAddr::from(*bytes).to_string()),
-        ADDRESS => Some(IpAddr::from(*entry.content.as_array::<16>()?).to_string()),
+        ADDRESS => Some(parse_address(entry.content)?.to_string()),
         _ => None,
     };
     Some(Certificate::parse(der)?.alternative_names()?.filter_map(text).collect())
+}
+
+/// The IPv4 or IPv6 address in an entry with the tag [`ADDRESS`].
+pub(super) fn parse_address(bytes: &[u8]) -> Option<IpAddr> {
+    bytes.as_array::<4>().map(|v4| IpAddr::from(*v4)).or_else(|| Some(IpAddr::from(*bytes.as_array::<16>()?)))
 }
 
 fn is_among(entries: Elements<'_>, common_name: Option<&[u8]>, host: &str) -> bool {
@@ -42,8 +46,7 @@ fn is_among(entries: Elements<'_>, common_name: Option<&[u8]>, host: &str) -> bo
         return common_name.is_some_and(is_host);
     }
     entries.any(|entry| match host.parse() {
-        Ok(IpAddr::V4(address)) => entry.tag == ADDRESS && entry.content == address.octets(),
-        Ok(IpAddr::V6(address)) => entry.tag == ADDRESS && entry.content == address.octets(),
+        Ok(address) => entry.tag == ADDRESS && parse_address(entry.content) == Some(address),
         Err(_) => entry.tag == NAME && is_host(entry.content),
     })
 }

@@ -15,10 +15,10 @@ const STEPS_MAX: usize = 6;
 
 /// How this server checks logins, and logs in itself.
 pub(crate) struct PeerLogins {
-    /// Verifies the logins of incoming connections.
+    /// The server side of SASL, which verifies the logins of incoming connections.
     acceptor: Acceptor,
     pub(crate) stage: SaslStage,
-    /// The credentials for outgoing connections; `None` if this server does not log in.
+    /// The client side of SASL, for outgoing connections; `None` if this server does not log in.
     initiator: Option<Initiator>,
     /// `quorum.auth.kerberos.servicePrincipal`.
     service_principal: String,
@@ -80,6 +80,8 @@ impl PeerLogins {
         let mut accepting = self.acceptor.begin();
         for _ in 0..STEPS_MAX {
             let (_, token) = receive(exchange)?;
+            // With Kerberos, a valid login must also be that of a member's host, as written or as DNS names
+            // it.
             match accepting.step(&token).map_err(io::Error::other)? {
                 LoginStep::Challenge(token) => send(exchange, LoginStatus::InProgress, &token)?,
                 LoginStep::Proven { name, .. }

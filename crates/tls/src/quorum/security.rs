@@ -4,7 +4,7 @@
 //! provides the threads.
 
 use super::{exchange::Exchange, login::PeerLogins, port::Port};
-use crate::{Credentials, identity::pkix::TlsRole};
+use crate::{Credentials, hosts::MemberHosts, identity::pkix::TlsRole};
 use std::{
     fmt, io,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -19,6 +19,7 @@ use zkfast_wire::vote::Greeting;
 struct LinkTls {
     /// For incoming connections.
     credentials: Credentials,
+    /// For outgoing connections.
     outgoing: Credentials,
     /// The hosts of this server's line.
     own_hosts: Vec<String>,
@@ -86,11 +87,8 @@ impl LinkTls {
 
     /// The `credentials` for one connection, whose peer's certificate may also name one of `hosts`.
     fn for_peer(&self, credentials: &Credentials, hosts: &[String]) -> Credentials {
-        let mut credentials = credentials.with_member_hosts(hosts, self.is_lenient);
-        if self.skips_host_checks() {
-            credentials.disable_host_checks();
-        }
-        credentials
+        let members = MemberHosts { hosts: hosts.to_vec(), at_any_address: self.is_lenient };
+        credentials.for_member(members, self.skips_host_checks())
     }
 
     fn call(&self, exchange: &mut Exchange<'_>, hosts: &[String]) -> io::Result<()> {

@@ -2,7 +2,10 @@
 //! keytool of Java 8 writes by default.
 
 use super::{KeyEntry, Store, StoreError};
-use crate::identity::der::{Elements, tag};
+use crate::{
+    fields::FieldReader,
+    identity::der::{Elements, tag},
+};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use sha1::{Digest, Sha1};
 
@@ -12,36 +15,12 @@ const SHA1_BYTES: usize = 20;
 const PRIVATE_KEY: u32 = 1;
 const TRUSTED_CERTIFICATE: u32 = 2;
 
-/// The unread bytes of a store, big-endian.
-struct JksReader<'a>(&'a [u8]);
-
-impl<'a> JksReader<'a> {
-    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        self.0.split_off(..count)
+fn next_certificate(reader: &mut FieldReader<'_>, version: u32) -> Option<CertificateDer<'static>> {
+    // Version 1 has no field for the type: all its certificates are X.509.
+    if version > 1 {
+        let _type = reader.vector(2)?;
     }
-
-    fn number(&mut self) -> Option<u32> {
-        self.take(4).map(|bytes| u32::from_be_bytes(bytes.try_into().expect("four bytes")))
-    }
-
-    fn text(&mut self) -> Option<String> {
-        let length = self.take(2)?;
-        let text = self.take(usize::from(u16::from_be_bytes([length[0], length[1]])))?;
-        Some(String::from_utf8_lossy(text).into_owned())
-    }
-
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let length = self.number()?;
-        self.take(length as usize)
-    }
-
-    /// JKS version 1 has no certificate type field: all certificates are X.509.
-    fn certificate(&mut self, version: u32) -> Option<CertificateDer<'static>> {
-        if version > 1 {
-            self.text()?;
-        }
-        self.bytes().map(|der| der.to_vec().into())
-    }
+    Some(reader.vector(4)?.0.to_vec().into())
 }
 
 pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
@@ -54,25 +33,28 @@ pub(super) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
     if *expected != *digest {
         return Err(StoreError::WrongPassword);
     }
-    parse_entries(JksReader(entries), &password).ok_or_else(malformed)
+    parse_entries(FieldReader(entries), &password).ok_or_else(malformed)
 }
 
-fn parse_entries(mut reader: JksReader<'_>, password: &[u8]) -> Option<Store> {
-    let (_magic, version, count) = (reader.number()?, reader.number()?, reader.number()?);
+fn parse_entries(mut reader: FieldReader<'_>, password: &[u8]) -> Option<Store> {
+    let (_magic, version, count) = (reader.number(4)?, reader.number(4)?, reader.number(4)?);
     let mut store = Store::default();
     for _ in 0..count {
-        let (kind, alias, _date) = (reader.number()?, reader.text()?, reader.take(8)?);
+        let (kind, alias, _date) = (reader.number(4)?, reader.vector(2)?, reader.take(8)?);
+        let alias = String::from_utf8_lossy(alias.0).into_owned();
         match kind {
             PRIVATE_KEY => {
-                let key = private_key(reader.bytes()?, password)
+                let key = private_key(reader.vector(4)?.0, password)
                     .map(|key| PrivatePkcs8KeyDer::from(key).into())
                     .ok_or_else(|| StoreError::WrongKeyPassword(alias.clone()));
-                let length = reader.number()?;
-                let chain = (0..length).map(|_| reader.certificate(version)).collect::<Option<Vec<_>>>()?;
+                let length = reader.number(4)?;
+                let chain = (0..length)
+                    .map(|_| next_certificate(&mut reader, version))
+                    .collect::<Option<Vec<_>>>()?;
                 store.trusted.extend(chain.first().cloned());
                 store.keys.push(KeyEntry { alias, key, chain });
             }
-            TRUSTED_CERTIFICATE => store.trusted.push(reader.certificate(version)?),
+            TRUSTED_CERTIFICATE => store.trusted.push(next_certificate(&mut reader, version)?),
             _ => return None,
         }
     }

@@ -69,9 +69,8 @@ pub(crate) enum StoreError {
     ChainsTooLarge,
     #[error("is no PEM, PKCS12 or JKS store")]
     UnknownKind,
-    /// A Java store of the named type, which is not supported.
-    #[error("is a {0} store")]
-    Foreign(&'static str),
+    #[error("is a JCEKS store")]
+    Jceks,
     /// The store is corrupt in the named part.
     #[error("is damaged: {0} cannot be read")]
     Malformed(&'static str),
@@ -105,7 +104,7 @@ impl StoreError {
                 "Name a store made by keytool, or a PEM file: certificates, and a key in PKCS8."
             }
             Self::ChainsTooLarge => "Remove the keys and certificates that this server does not use.",
-            Self::Foreign(_) | Self::UnknownCipher(_) => {
+            Self::Jceks | Self::UnknownCipher(_) => {
                 "Make a PKCS12 store of it: keytool -importkeystore -srckeystore OLD -destkeystore NEW.p12 -deststoretype PKCS12"
             }
             Self::UnknownPemCipher(_) => {
@@ -138,7 +137,7 @@ pub(crate) fn read(path: &Path, password: &str) -> Result<Store, StoreError> {
 pub(crate) fn parse(bytes: &[u8], password: &str) -> Result<Store, StoreError> {
     match bytes {
         [0xfe, 0xed, 0xfe, 0xed, ..] => jks::parse(bytes, password),
-        [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Foreign("JCEKS")),
+        [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Jceks),
         _ if Certificate::parse(bytes).is_some() => Err(StoreError::BareCertificate),
         // A sequence with a long or an indefinite length. Text may begin with its tag too, which is the digit 0.
         [0x30, 0x80..=0x84, ..] => pkcs12::parse(bytes, password),

@@ -157,11 +157,8 @@ fn contains(kind: u8, subtree: &[u8], name: &[u8]) -> Option<bool> {
 }
 
 fn name_for_log((kind, name): &Name) -> String {
-    let address = <[u8; 4]>::try_from(&name[..])
-        .map(IpAddr::from)
-        .or(<[u8; 16]>::try_from(&name[..]).map(IpAddr::from));
-    match (*kind, address) {
-        (ADDRESS, Ok(address)) => address.to_string(),
+    match (*kind, hosts::parse_address(name)) {
+        (ADDRESS, Some(address)) => address.to_string(),
         (DIRECTORY, _) => names::logged(name),
         _ => names::quoted(&String::from_utf8_lossy(name)),
     }

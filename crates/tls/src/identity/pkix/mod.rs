@@ -10,7 +10,7 @@ mod policies;
 
 use super::{
     der::{Elements, dotted, tag},
-    names,
+    names::{self, Canonical},
     x509::{ALTERNATIVE_NAME, Certificate, Uses, X509Extension, bits},
 };
 use time::OffsetDateTime;
@@ -90,12 +90,16 @@ impl Rejection {
 #[derive(Debug)]
 pub(crate) struct ParsedCertificate<'a> {
     pub(crate) fields: Certificate<'a>,
+    /// The subject and the issuer, in the form in which names are compared.
+    pub(crate) subject: Canonical,
+    pub(crate) issuer: Canonical,
     extensions: Vec<X509Extension<'a>>,
 }
 
 impl<'a> ParsedCertificate<'a> {
     pub(crate) fn of(certificate: &Certificate<'a>) -> Result<Self, Rejection> {
-        let mut parsed = Self { fields: *certificate, extensions: Vec::new() };
+        let [subject, issuer] = [certificate.subject, certificate.issuer].map(names::canonical);
+        let mut parsed = Self { fields: *certificate, subject, issuer, extensions: Vec::new() };
         parsed.extensions = certificate.extensions().ok_or_else(|| parsed.malformed("an extension"))?;
         parsed.extensions.sort_unstable_by_key(|extension| extension.name);
         if parsed.extensions.windows(2).any(|pair| pair[0].name == pair[1].name) {
@@ -120,7 +124,7 @@ impl<'a> ParsedCertificate<'a> {
     }
 
     fn is_self_issued(&self) -> bool {
-        names::canonical(self.fields.subject) == names::canonical(self.fields.issuer)
+        self.subject == self.issuer
     }
 
     /// Whether an extension that is a BIT STRING allows something. One that is absent allows all, a malformed one nothing.
