@@ -23,7 +23,7 @@ use zkfast_storage::{
     data_dirs::DataDirs,
     records::Records,
     recovery::read_rules::ReadRules,
-    replay::{self, Covered, Place, ReplayError, Replayed, repair},
+    replay::{self, Covered, ReplayError, Replayed, ReplayedRecord, repair},
     segment::{BLOCK_BYTES, MARK_BYTES, ProgressMark, RECORD_OVERHEAD_BYTES, SECTOR_BYTES, is_zero},
     tail,
 };
@@ -33,7 +33,7 @@ use zkfast_wire::{ErrorCode, OpCode, SessionId, Txn, TxnHeader, Zxid};
 fn replay(
     dirs: &DataDirs,
     after: Zxid,
-    apply: impl FnMut(Place<'_>) -> Result<(), ReplayError>,
+    apply: impl FnMut(ReplayedRecord<'_>) -> Result<(), ReplayError>,
 ) -> Result<Replayed, ReplayError> {
     Ok(replay::replay(dirs, after, Covered::Read, ReadRules::START, apply)?.0)
 }

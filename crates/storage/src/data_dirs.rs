@@ -243,6 +243,7 @@ pub fn first_log_after(logs: &[NamedFile], zxid: Zxid) -> usize {
     first_log_for(logs, Zxid(zxid.0.saturating_add(1)))
 }
 
+/// Parses a zxid as file names have it: hexadecimal digits without `0x`.
 pub(crate) fn hex(text: &str) -> Option<Zxid> {
     let is_plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     // Parsed as unsigned, as Java prints negative longs.
@@ -260,6 +261,7 @@ pub fn snapshot_zxid(name: &str) -> Option<Zxid> {
     hex(rest.strip_suffix(".gz").or_else(|| rest.strip_suffix(".snappy")).unwrap_or(rest))
 }
 
+/// The entries of `directory` for whose name `zxid` returns a value, oldest first.
 pub(crate) fn list(directory: &Path, zxid: impl Fn(&str) -> Option<Zxid>) -> io::Result<Vec<NamedFile>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {

@@ -110,7 +110,7 @@ impl Source {
             "{} has no transaction log; name the server's dataLogDir with --data-log-dir",
             log_dir.display()
         );
-        let oldest = history::before(&dirs, newest.zxid, u64::MAX)?.map(|(zxid, _)| zxid);
+        let oldest = history::find_older_history(&dirs, newest.zxid, u64::MAX)?.map(|(zxid, _)| zxid);
         let first = snapshots.iter().find(|file| Some(file.zxid) == oldest).unwrap_or(newest);
         let facts = check(first).with_context(|| format!("cannot read {}", first.path.display()))?;
         logs.drain(..first_log_after(&logs, first.zxid));

@@ -145,7 +145,8 @@ fn old_logs_are_not_read_once_for_each_snapshot() {
         bytes += fs::metadata(write_log(&dirs, last - 9..=last, 0)).unwrap().len();
     }
     let check = |bytes_max: u64, floor: i64| {
-        let found = reading_at_most(2 * bytes_max, || history::before(&dirs, Zxid(2000), bytes_max));
+        let found =
+            reading_at_most(2 * bytes_max, || history::find_older_history(&dirs, Zxid(2000), bytes_max));
         assert_eq!(found.unwrap(), Some((Zxid(floor), vec![(Zxid(floor + 1), Zxid(2000))])));
     };
     check(bytes, 0);

@@ -110,6 +110,7 @@ pub struct BackupBase {
 /// A snapshot and the transactions that follow it without a hole.
 #[derive(Clone, Copy, Debug)]
 pub struct BackupSpan {
+    /// The file offset of the first frame of its snapshot.
     offset: u64,
     /// The state in the snapshot.
     pub base: BackupBase,
@@ -171,9 +172,11 @@ pub struct BackupReader {
     file: File,
     /// The number of committed bytes.
     length: u64,
+    /// The time in the header, until which the backup is complete, in milliseconds since 1970.
     time_ms: i64,
     /// The file offset of the next frame.
     offset: u64,
+    /// The kind and the payload of the frame that was read last. The kind is 0 before the first frame.
     kind: u8,
     payload: Vec<u8>,
     /// The offset of the next record in `payload`.
@@ -386,6 +389,7 @@ fn read_header(file: &File) -> Result<(u64, i64), BackupFault> {
 pub struct BackupWriter {
     path: PathBuf,
     file: File,
+    /// The file never had a name, so its link count of 0 does not mean that it was deleted.
     is_unnamed: bool,
     /// The number of committed bytes, and the time in the header.
     committed: (u64, i64),

@@ -218,11 +218,12 @@ pub struct LogDirectory {
     /// The file system uses copy-on-write, unless that is disabled for a file.
     copies_on_write: bool,
     /// Copy-on-write could not be disabled for the log's files.
-    copies_logs: bool,
+    is_copy_on_write_forced: bool,
     /// The inode is written along with the data, and one flush of the disk cache covers both.
     first_write_is_cheap: bool,
     /// A lock makes reads and writes through other descriptors fail.
     has_mandatory_locks: bool,
+    /// [`ZERO_CHUNK_BYTES`] of zeros, aligned as O_DIRECT requires.
     zero_chunk: MmapMut,
 }
 
@@ -239,7 +240,7 @@ impl LogDirectory {
             allows_direct_io: is_direct_io_safe(path),
             buffers_batches: false,
             copies_on_write: copies_on_write(path),
-            copies_logs: false,
+            is_copy_on_write_forced: false,
             first_write_is_cheap: lacks_journal(path) && !writes_through(path),
             has_mandatory_locks: SMB.contains(&file_system(path)),
             zero_chunk,
@@ -274,7 +275,7 @@ impl LogDirectory {
     fn disable_copy_on_write(&mut self, file: &File) {
         let outcome = rustix::fs::ioctl_getflags(file)
             .and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
-        self.copies_logs = outcome.is_err();
+        self.is_copy_on_write_forced = outcome.is_err();
     }
 
     /// Opens the directory again if another program has deleted or moved it.
@@ -363,12 +364,11 @@ impl Directory for LogDirectory {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let found = rustix::fs::fstatvfs(&self.handle)?;
-        Ok(Space::of_disk(&found).within_container(&self.path).free_bytes)
+        Ok(Space::for_log(&self.path, &rustix::fs::fstatvfs(&self.handle)?).free_bytes)
     }
 
     fn overwrites_in_place(&self) -> bool {
-        !self.copies_logs
+        !self.is_copy_on_write_forced
     }
 
     fn first_write_is_cheap(&self) -> bool {

@@ -141,6 +141,7 @@ struct MappedSegment {
     preallocated_bytes: u64,
     /// The mapping, and the part of the file that it covers.
     mapping: Option<(WriteMap, Range<u64>)>,
+    /// The file offset up to which readahead has been requested.
     read_ahead_end: u64,
 }
 

@@ -53,13 +53,14 @@ pub struct LogDevice {
     /// The engine has a write in flight, or one that has ended and was not returned yet.
     is_busy: bool,
     /// The write of a mapped log that `wait` has completed, until `finished` returns it.
-    awaited: Option<EndedWrite>,
+    completed_in_wait: Option<EndedWrite>,
     /// The caller performs short writes and io_uring's system calls, which it gets from [`Self::take_due`].
     is_in_place: bool,
     /// Whether the batches stay in the page cache until a background flush.
     pub(crate) is_buffered: bool,
     /// Why io_uring is unavailable, although it would suit this disk.
     ring_error: Option<io::Error>,
+    /// A duplicate of the pipeline's eventfd.
     pub(crate) wake: Arc<OwnedFd>,
     pub(crate) durability: Durability,
 }
@@ -190,7 +191,7 @@ impl LogDevice {
         Self {
             engine,
             is_busy: false,
-            awaited: None,
+            completed_in_wait: None,
             is_in_place,
             is_buffered: false,
             ring_error: None,
@@ -274,12 +275,12 @@ impl Flusher for LogDevice {
         // Submit the flush of a copy, or a write that the kernel did not accept earlier.
         self.perform_due();
         self.is_busy &= ended.is_none();
-        Ok(ended.or_else(|| self.awaited.take()))
+        Ok(ended.or_else(|| self.completed_in_wait.take()))
     }
 
     fn wake_when_finished(&mut self) {
         match &mut self.engine {
-            _ if self.awaited.is_some() => signal(&self.wake),
+            _ if self.completed_in_wait.is_some() => signal(&self.wake),
             Engine::Ring(ring) => ring.wake_when_finished(),
             Engine::Threads(writer) => writer.wake_when_finished(),
             Engine::Mapped(mapped) => mapped.wake_when_finished(),
@@ -292,7 +293,7 @@ impl Flusher for LogDevice {
             Engine::Ring(ring) => ring.wait()?,
             Engine::Threads(writer) => writer.wait(),
             Engine::Mapped(mapped) => {
-                self.awaited = Some(mapped.finish()?);
+                self.completed_in_wait = Some(mapped.finish()?);
                 self.is_busy = false;
             }
         }

@@ -45,7 +45,7 @@ impl Space {
         Ok(Self::of_disk(&found).capped_by(Self::of_container(directory, history_bytes)))
     }
 
-    pub(crate) fn of_disk(found: &rustix::fs::StatVfs) -> Self {
+    fn of_disk(found: &rustix::fs::StatVfs) -> Self {
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
         Self { free_bytes: bytes(found.f_bavail), total_bytes: bytes(found.f_blocks) }
     }
@@ -67,9 +67,9 @@ impl Space {
         files.values().sum::<u64>().min(container.tmpfs_bytes)
     }
 
-    /// The space that the log may use.
-    pub(crate) fn within_container(self, directory: &Path) -> Self {
-        self.capped_by(Self::of_container(directory, writable_bytes::<LOG_PERCENT>))
+    /// The space that the log may use in `directory`, whose file system has reported `found`.
+    pub(crate) fn for_log(directory: &Path, found: &rustix::fs::StatVfs) -> Self {
+        Self::of_disk(found).capped_by(Self::of_container(directory, writable_bytes::<LOG_PERCENT>))
     }
 
     fn capped_by(self, container: Option<Self>) -> Self {

@@ -61,6 +61,7 @@ struct Shared {
     finished: AtomicBool,
     /// One bit for each of the last 16 writes, set if it was slow.
     slow_writes: AtomicU16,
+    /// The pipeline may sleep, so the end of the write must signal its eventfd, `wake`.
     wake_wanted: AtomicBool,
     wake: Arc<OwnedFd>,
     /// For a mapped or buffered log. Only the thread that has the write locks it.

@@ -3,16 +3,19 @@
 
 use super::segment::log_name;
 use std::{
-    sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
+    },
     time::Instant,
 };
 use zkfast_wire::Zxid;
 
 /// Written by the pipeline when a file begins, and when a write starts and ends; read by any thread.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct LogGauges {
-    /// Times count from here.
-    origin: Instant,
+    /// The start of the first write, from which times count.
+    origin: OnceLock<Instant>,
     /// The first transaction of the file in use, 0 before there is one.
     first: AtomicI64,
     reserved_bytes: AtomicU64,
@@ -25,21 +28,6 @@ pub struct LogGauges {
     lacks_space: AtomicBool,
 }
 
-impl Default for LogGauges {
-    fn default() -> Self {
-        Self {
-            origin: Instant::now(),
-            first: AtomicI64::new(0),
-            reserved_bytes: AtomicU64::new(0),
-            written_bytes: AtomicU64::new(0),
-            durable: AtomicI64::new(0),
-            flight_bytes: AtomicU64::new(0),
-            flight_ns: AtomicU64::new(0),
-            lacks_space: AtomicBool::new(false),
-        }
-    }
-}
-
 impl LogGauges {
     /// Records the start of a new file with `reserved_bytes` of preallocated space.
     pub(crate) fn begin_file(&self, first: Zxid, reserved_bytes: u64) {
@@ -49,7 +37,7 @@ impl LogGauges {
 
     /// Records the start of a write of `bytes`, whose records end at the file offset `end`.
     pub(crate) fn begin_write(&self, started: Instant, bytes: usize, end: u64) {
-        let since = started.saturating_duration_since(self.origin);
+        let since = started.saturating_duration_since(*self.origin.get_or_init(|| started));
         self.flight_ns.store(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX), Relaxed);
         self.written_bytes.store(end, Relaxed);
         self.flight_bytes.store(bytes as u64, Relaxed);
@@ -90,7 +78,7 @@ impl LogGauges {
         if bytes == 0 {
             return format!("{file}; no write under way");
         }
-        let now_ns = u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let now_ns = self.origin.get().map_or(0, |origin| origin.elapsed().as_nanos() as u64);
         let ms = now_ns.saturating_sub(self.flight_ns.load(Relaxed)) / 1_000_000;
         let why = if self.lacks_space.load(Relaxed) { ", for the disk is full" } else { "" };
         format!("{file}; a write of {bytes} bytes has been under way for {ms} ms{why}")

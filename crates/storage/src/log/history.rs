@@ -7,13 +7,13 @@
 
 use super::{
     boundary::LogBoundary,
-    log_cursor::{DEFERRED_BYTES_MIN, LogCursor},
+    log_cursor::LogCursor,
     records::Ending,
     segment::{checksum, is_own},
 };
 use crate::{
     data_dirs::{DataDirs, NamedFile, add_path, first_log_after},
-    snapshot::snapshot_scan::{is_whole, looks_whole},
+    snapshot::snapshot_scan::is_whole,
 };
 use rustix::fs::Advice;
 use std::{
@@ -23,8 +23,8 @@ use std::{
 };
 use zkfast_wire::Zxid;
 
-/// Ends the warning about damage before the newest snapshot.
-const NOT_NEEDED: &str = "No data is lost, because a newer snapshot covers it. Check the disk";
+/// The end of each warning about a damaged file that is older than the newest snapshot.
+const COVERED_DAMAGE_ADVICE: &str = "No data is lost, because a newer snapshot covers it. Check the disk";
 
 /// Why a range of transactions cannot be read from the logs.
 #[derive(Debug, thiserror::Error)]
@@ -45,8 +45,10 @@ pub enum HistoryError {
 /// Reads the records above one zxid, through another one, oldest first.
 #[derive(Debug)]
 pub struct LogReader {
+    /// The logs that are not opened yet, oldest first.
     files: std::vec::IntoIter<NamedFile>,
     cursor: Option<LogCursor>,
+    /// The zxid of the record that was returned last, or the one to start after.
     last: Zxid,
     last_offset: u64,
     through: Zxid,
@@ -73,9 +75,10 @@ impl LogReader {
         through: Zxid,
         hint: Option<u64>,
     ) -> Result<Option<(Self, u32)>, HistoryError> {
-        let before = Zxid(after.0.saturating_sub(1));
+        let previous = Zxid(after.0.saturating_sub(1));
+        // Read the record `after` itself: at the hinted offset first, and then without the hint.
         for hint in hint.map(Some).into_iter().chain([None]) {
-            let mut reader = Self::new(dirs, before, after)?;
+            let mut reader = Self::new(dirs, previous, after)?;
             if let Some(offset) = hint {
                 let Ok(cursor) = reader.open_next() else { continue };
                 cursor.seek(offset.min(i64::MAX as u64) as usize);
@@ -127,9 +130,11 @@ impl LogReader {
     ///
     /// Unlike recovery, it fails at a gap that may be a lost log: a learner would never notice the loss.
     fn enter_next_file(&mut self, mut ending: Ending) -> Result<Zxid, HistoryError> {
-        let (after, mut ended) = (self.last, Vec::new());
+        // The current file and any empty files after it, each with the reason why its records ended.
+        let mut ended_files = Vec::new();
+        let after = self.last;
         let found = loop {
-            ended.extend(self.cursor.take().map(|cursor| (cursor, ending)));
+            ended_files.extend(self.cursor.take().map(|cursor| (cursor, ending)));
             match self.open_next().map(LogCursor::advance) {
                 Ok(Ok(zxid)) => break Some(zxid),
                 Ok(Err(next)) => ending = next,
@@ -142,14 +147,17 @@ impl LogReader {
             match LogBoundary::before_file(path, after, zxid).map_err(add_path(path))? {
                 LogBoundary::Complete | LogBoundary::NeverLogged => return Ok(zxid),
                 LogBoundary::UnprovenEpochChange => {
-                    // Apache leaves the torn tail of one of our logs as it is.
-                    ended.retain(|(cursor, _)| !is_own(&cursor.header));
+                    // The next file does not record its predecessor, so it counts as Apache's. If zkfast was
+                    // killed in a write, Apache has left that torn tail in place, which is no damage. So only
+                    // the ends of Apache's own files are checked below.
+                    ended_files.retain(|(cursor, _)| !is_own(&cursor.header));
                     outcome = Ok(zxid);
                 }
                 LogBoundary::UnexplainedGap | LogBoundary::Missing { .. } => {}
             }
         }
-        let damage = ended.into_iter().find_map(|(cursor, ending)| cursor.into_damage(ending));
+        // Damage at the end of a file may hide records, so it is reported in place of the outcome.
+        let damage = ended_files.into_iter().find_map(|(cursor, ending)| cursor.into_damage(ending));
         damage.map_or(outcome, |damage| Err(damage.into()))
     }
 
@@ -182,28 +190,24 @@ pub(crate) fn add_to_runs(runs: &mut Vec<Run>, zxid: Zxid) {
 /// The log contains the zxid of each snapshot that this server has taken. Any other snapshot came from a
 /// leader. The files before it belong to another history, or lack a part of this one
 /// (`snapshot::remove_superseded`).
-pub fn before(dirs: &DataDirs, newest: Zxid, bytes_max: u64) -> io::Result<Option<(Zxid, Vec<Run>)>> {
-    find_before(dirs, newest, bytes_max, is_whole)
-}
-
-/// As [`before`], but leaves the checksum of a large snapshot to `DeferredCheck`. Learners need only the
-/// logs. If that snapshot is damaged and a truncation needs it, the member fetches the leader's snapshot.
-pub(crate) fn before_at_startup(
+pub fn find_older_history(
     dirs: &DataDirs,
     newest: Zxid,
     bytes_max: u64,
 ) -> io::Result<Option<(Zxid, Vec<Run>)>> {
-    find_before(dirs, newest, bytes_max, |path| looks_whole(path, DEFERRED_BYTES_MIN) || is_whole(path))
+    find_older_history_with(dirs, newest, bytes_max, is_whole)
 }
 
-fn find_before(
+/// Like [`find_older_history`], with the test that the older snapshot must pass.
+pub(crate) fn find_older_history_with(
     dirs: &DataDirs,
     newest: Zxid,
     bytes_max: u64,
-    is_usable: fn(&Path) -> bool,
+    is_usable: impl Fn(&Path) -> bool,
 ) -> io::Result<Option<(Zxid, Vec<Run>)>> {
     let logs = dirs.logs()?;
     let mut bytes = 0;
+    // Counting back from `newest`, the index of the first log that exceeds `bytes_max`.
     let beyond_limit = logs[..logs.partition_point(|log| log.zxid <= newest)].iter().rposition(|log| {
         bytes += fs::metadata(&log.path).map_or(0, |metadata| metadata.len());
         bytes > bytes_max
@@ -222,8 +226,9 @@ fn find_before(
             continue;
         };
         let mut later = snapshots.iter().filter(|later| later.zxid > snapshot.zxid && later.zxid <= newest);
-        if let Some(received) = later.rfind(|later| !holds(&runs, later.zxid)) {
-            broken_at = received.zxid;
+        // A later snapshot whose zxid is not in the logs came from a leader, which breaks the history.
+        if let Some(from_leader) = later.rfind(|later| !runs_contain(&runs, later.zxid)) {
+            broken_at = from_leader.zxid;
         } else if is_usable(&snapshot.path) {
             return Ok(Some((snapshot.zxid, runs)));
         } else {
@@ -234,10 +239,10 @@ fn find_before(
 }
 
 pub(crate) fn warn_of_older_snapshot(path: &Path) {
-    log::warn!("{} is damaged or unreadable. {NOT_NEEDED}", path.display());
+    log::warn!("{} is damaged or unreadable. {COVERED_DAMAGE_ADVICE}", path.display());
 }
 
-fn holds(runs: &[Run], zxid: Zxid) -> bool {
+fn runs_contain(runs: &[Run], zxid: Zxid) -> bool {
     runs.iter().any(|(first, last)| *first <= zxid && zxid <= *last)
 }
 
@@ -253,7 +258,7 @@ fn read_runs(reader: &mut LogReader) -> io::Result<Option<Vec<Run>>> {
                 return Err(error);
             }
             Err(HistoryError::Io(error)) => {
-                log::warn!("{error}. {NOT_NEEDED}");
+                log::warn!("{error}. {COVERED_DAMAGE_ADVICE}");
                 return Ok(None);
             }
         }

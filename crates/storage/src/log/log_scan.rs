@@ -154,6 +154,7 @@ pub fn scan<E>(
             on_read(length.saturating_sub(reported as u64));
             let ends_normally =
                 cursor.offset() > 0 && matches!(ending, Ending::ZeroLength | Ending::EndOfFile);
+            // Without `checks_ends`, an open log or a normal end needs only a header and no read error.
             let finding = if !checks_ends && (is_being_written || ends_normally) {
                 cursor.read_error.take().map_or(Ok(header_damage(&cursor)), Err)?
             } else if is_being_written {

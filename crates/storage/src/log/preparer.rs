@@ -136,7 +136,7 @@ pub struct Shared<F> {
     /// The log's batches were [`BatchLength::Long`] since the helper's last check.
     wrote_long: AtomicBool,
     /// The same for [`BatchLength::LongOfSmallRecords`].
-    wrote_many: AtomicBool,
+    wrote_long_of_small_records: AtomicBool,
     /// There was no space for the next segment.
     space_is_low: AtomicBool,
     /// The current segment may grow past its end until the next one is ready. That holds if the disk has
@@ -169,7 +169,7 @@ impl<F> Shared<F> {
             answers: ArrayQueue::new(ANSWERS_MAX),
             wanted: AtomicBool::new(false),
             wrote_long: AtomicBool::new(false),
-            wrote_many: AtomicBool::new(false),
+            wrote_long_of_small_records: AtomicBool::new(false),
             space_is_low: AtomicBool::new(false),
             may_grow: AtomicBool::new(false),
             large_bytes: AtomicU64::new(0),
@@ -211,7 +211,9 @@ impl<F> Shared<F> {
     pub(super) fn note_length(&self, length: BatchLength) {
         match length {
             BatchLength::Short => {}
-            BatchLength::LongOfSmallRecords => self.wrote_many.store(true, Ordering::Relaxed),
+            BatchLength::LongOfSmallRecords => {
+                self.wrote_long_of_small_records.store(true, Ordering::Relaxed)
+            }
             BatchLength::Long => self.wrote_long.store(true, Ordering::Relaxed),
         }
     }
@@ -631,6 +633,8 @@ impl<D: Directory> Preparer<D> {
             Stage::Absent { .. } => match self.create() {
                 Ok(segment) => {
                     let free = self.directory.free_bytes().unwrap_or(0);
+                    // The segment in use may grow by its share of the free space, if that share is large
+                    // enough and leaves the space that is kept free.
                     let spare = Some(free / DISK_SHARE).filter(|spare| *spare >= GROWTH_BYTES);
                     let spare = spare.filter(|spare| self.may_take(*spare));
                     self.shared.spare_bytes.store(spare.unwrap_or(0), Ordering::Relaxed);
@@ -692,9 +696,11 @@ impl<D: Directory> Preparer<D> {
     }
 
     fn is_zeroing_paused(&mut self, now: Instant) -> bool {
-        let Shared { wrote_long, wrote_many, .. } = &*self.shared;
-        let [is_long, is_many] = [wrote_long, wrote_many].map(|flag| flag.swap(false, Ordering::Relaxed));
-        if is_long || is_many && self.directory.first_write_is_cheap() {
+        let Shared { wrote_long, wrote_long_of_small_records, .. } = &*self.shared;
+        let [is_long, is_long_of_small_records] =
+            [wrote_long, wrote_long_of_small_records].map(|flag| flag.swap(false, Ordering::Relaxed));
+        // Rows 3 and 5 of the table in `batch_lengths.rs`, or row 2.
+        if is_long || is_long_of_small_records && self.directory.first_write_is_cheap() {
             self.zeros_from = Some(now + LONG_BATCH_PAUSE);
         }
         self.zeros_from.is_some_and(|from| now < from)

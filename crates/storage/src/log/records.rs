@@ -57,15 +57,6 @@ impl<'a> Records<'a> {
     pub fn offset(&self) -> usize {
         self.offset
     }
-
-    /// Why there is no further record here.
-    ///
-    /// # Panics
-    /// If there is one.
-    #[cfg(test)]
-    pub(crate) fn ending(&self) -> Ending {
-        read(self.bytes, self.offset).expect_err("asked at the end")
-    }
 }
 
 impl<'a> Iterator for Records<'a> {
@@ -138,7 +129,7 @@ mod tests {
             change(&mut bytes);
             let mut records = Records::new(&bytes);
             assert_eq!(records.by_ref().count(), count, "{ending:?}");
-            assert_eq!(records.ending(), ending);
+            assert_eq!(read(&bytes, records.offset()), Err(ending));
         };
         check(&|_| {}, 2, Ending::EndOfFile);
         check(&|bytes| bytes.resize(4096, 0), 2, Ending::ZeroLength);
@@ -164,7 +155,7 @@ mod tests {
                 .collect();
             let mut records = Records::new(&bytes);
             records.by_ref().for_each(drop);
-            records.ending();
+            assert!(read(&bytes, records.offset()).is_err());
         }
     }
 }

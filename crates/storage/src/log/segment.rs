@@ -119,12 +119,6 @@ pub fn push_record(out: &mut Vec<u8>, transaction: &[u8]) {
     put_record(&mut out[start..], transaction);
 }
 
-/// Rounds up to whole blocks.
-#[inline]
-pub(crate) const fn block_ceiling(bytes: u64) -> u64 {
-    bytes.next_multiple_of(BLOCK_BYTES as u64)
-}
-
 /// Rounds down to whole blocks.
 #[inline]
 pub const fn block_floor(bytes: u64) -> u64 {
@@ -154,7 +148,7 @@ impl FlushMark {
     /// File offset after that mark, which is the length of a finished file.
     #[inline]
     pub const fn file_end(end: u64) -> u64 {
-        block_ceiling(end + (MARK_GAP_BYTES + MARK_BYTES) as u64)
+        (end + (MARK_GAP_BYTES + MARK_BYTES) as u64).next_multiple_of(BLOCK_BYTES as u64)
     }
 
     /// The mark's bytes.

@@ -40,13 +40,14 @@
 //! The caller checks that only the last non-empty log is torn. This module does no I/O.
 
 use super::{
-    records::{self, Ending},
+    records::{self, Ending, Record},
     segment::{
         BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, PREFIX_BYTES, ProgressMark, RECORD_END,
         RECORD_OVERHEAD_BYTES, SECTOR_BYTES, is_own, is_zero, portions,
     },
     window::HALF_BYTES,
 };
+use std::iter::successors;
 use zkfast_wire::{TxnHeader, Zxid};
 
 /// The longest flush, unless it consists of a single record.
@@ -83,16 +84,17 @@ pub fn judge(bytes: &[u8], end: usize, ending: Ending, last: Zxid) -> Verdict {
             if !is_complete && has_lost_portion(bytes, mark) { Verdict::Torn } else { Verdict::Damage }
         }
         None => {
+            // Rows 7 to 11.
             let may_lack_its_mark = is_own(bytes) && bytes.len().is_multiple_of(BLOCK_BYTES);
+            let may_be_torn = may_lack_its_mark || !is_own(bytes);
             match good_record_from(bytes, end + 1, last) {
-                None if (may_lack_its_mark || !is_own(bytes)) && ending == Ending::EndOfFile => Verdict::Torn,
-                None if (may_lack_its_mark || !is_own(bytes)) && has_lost_sector(bytes, end, bytes.len()) => {
-                    Verdict::Torn
-                }
-                Some((begin, _))
+                None if may_be_torn && ending == Ending::EndOfFile => Verdict::Torn,
+                None if may_be_torn && has_lost_sector(bytes, end, bytes.len()) => Verdict::Torn,
+                Some(next)
                     if may_lack_its_mark
-                        && has_lost_sector(bytes, end, begin)
-                        && end_of_last_good_record(bytes, end, last) - end <= FLUSH_BYTES_MAX =>
+                        && has_lost_sector(bytes, end, next.offset)
+                        && good_records(bytes, next.offset, last)
+                            .all(|record| record.end - end <= FLUSH_BYTES_MAX) =>
                 {
                     Verdict::Torn
                 }
@@ -181,13 +183,11 @@ fn block_ends(bytes: &[u8], from: usize) -> impl Iterator<Item = usize> {
     (first..=bytes.len()).step_by(BLOCK_BYTES)
 }
 
-fn mark_before(bytes: &[u8], block_end: usize) -> Option<FlushMark> {
-    FlushMark::decode(bytes[..block_end].last_chunk::<MARK_BYTES>()?, block_end as u64)
-}
-
 /// The mark with the highest end in the blocks at and after `from`.
 fn newest_mark(bytes: &[u8], from: usize) -> Option<FlushMark> {
-    block_ends(bytes, from).filter_map(|end| mark_before(bytes, end)).max_by_key(|mark| mark.end)
+    let marks =
+        block_ends(bytes, from).filter_map(|end| FlushMark::decode(bytes[..end].last_chunk()?, end as u64));
+    marks.max_by_key(|mark| mark.end)
 }
 
 /// Whether nothing but zeros and marks lies at and after `from`.
@@ -240,8 +240,8 @@ pub(crate) fn has_lost_sector(bytes: &[u8], at: usize, bound: usize) -> bool {
     })
 }
 
-/// Offset and end of the first good record that begins at or after `from` and is newer than `last`.
-pub(crate) fn good_record_from(bytes: &[u8], from: usize, last: Zxid) -> Option<(usize, usize)> {
+/// The first good record that begins at or after `from` and is newer than `last`.
+pub(crate) fn good_record_from(bytes: &[u8], from: usize, last: Zxid) -> Option<Record<'_>> {
     let shortest = RECORD_OVERHEAD_BYTES + TxnHeader::ENCODED_BYTES;
     let mut at = from;
     while at + shortest <= bytes.len() {
@@ -254,20 +254,16 @@ pub(crate) fn good_record_from(bytes: &[u8], from: usize, last: Zxid) -> Option<
             && let Ok(record) = records::read(bytes, at)
             && record.zxid > last
         {
-            return Some((at, record.end));
+            return Some(record);
         }
         at += 1;
     }
     None
 }
 
-/// End of the last good record after the bad one at `at`; `at` if there is none.
-fn end_of_last_good_record(bytes: &[u8], at: usize, last: Zxid) -> usize {
-    let (mut found, mut from) = (at, at + 1);
-    while let Some((_, end)) = good_record_from(bytes, from, last) {
-        (found, from) = (end, end);
-    }
-    found
+/// All good records that begin at or after `from` and are newer than `last`. Damage between them is skipped.
+pub(crate) fn good_records(bytes: &[u8], from: usize, last: Zxid) -> impl Iterator<Item = Record<'_>> {
+    successors(good_record_from(bytes, from, last), move |record| good_record_from(bytes, record.end, last))
 }
 
 const _: () = assert!(LOG_HEADER.len() < SECTOR_BYTES);
@@ -315,7 +311,8 @@ mod tests {
     fn verdict(bytes: &[u8]) -> (Verdict, Zxid) {
         let mut records = Records::new(bytes);
         let last = records.by_ref().last().map_or(Zxid::ZERO, |record| record.zxid);
-        (judge(bytes, records.offset(), records.ending(), last), last)
+        let ending = records::read(bytes, records.offset()).unwrap_err();
+        (judge(bytes, records.offset(), ending, last), last)
     }
 
     #[test]

@@ -10,7 +10,7 @@
 
 use super::segment::{
     BLOCK_BYTES, CHECKSUM_STEP, FlushMark, LOG_HEADER, MARK_BYTES, MARK_GAP_BYTES, RECORD_OVERHEAD_BYTES,
-    block_ceiling, is_zero, portions, put_record_with_slack,
+    is_zero, portions, put_record_with_slack,
 };
 use memmap2::MmapMut;
 use std::io;
@@ -85,10 +85,6 @@ impl Half {
         self.filled_bytes = partial_bytes;
     }
 
-    fn zero_portions(&self, from: usize, until: usize) -> usize {
-        portions(from, until).filter(|portion| is_zero(&self.map[portion.clone()])).count()
-    }
-
     /// Copies the content of `other`, which this half replaces.
     pub(crate) fn copy_from(&mut self, other: &Half) {
         self.map[..other.filled_bytes].copy_from_slice(&other.map[..other.filled_bytes]);
@@ -116,9 +112,10 @@ impl Half {
         assert!(file_offset <= begin && begin < end);
         let mark_at = (FlushMark::offset(end) - file_offset) as usize;
         let length = mark_at + MARK_BYTES;
-        assert!(length as u64 == block_ceiling(length as u64));
+        assert!(length.is_multiple_of(BLOCK_BYTES));
         self.map[self.filled_bytes..mark_at].fill(0);
-        let zeros = self.zero_portions((begin - file_offset) as usize, self.filled_bytes);
+        let portions = portions((begin - file_offset) as usize, self.filled_bytes);
+        let zeros = portions.filter(|portion| is_zero(&self.map[portion.clone()])).count();
         let zero_portions = u32::try_from(zeros).expect("a flush is shorter than 2 TiB");
         let mark = FlushMark { begin, end, previous, zero_portions };
         self.map[mark_at..length].copy_from_slice(&mark.encode());

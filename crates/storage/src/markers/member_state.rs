@@ -4,12 +4,7 @@
 //! `zkfast members accept-loss` adds a second one, which the server then merges into the first.
 
 use super::{proven, small_file};
-use crate::{
-    DataDirs,
-    data_dirs::sync_names,
-    device::map::FileMap,
-    log::{records, tail},
-};
+use crate::{DataDirs, data_dirs::sync_names, device::map::FileMap, log::tail};
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -21,7 +16,7 @@ use zkfast_wire::Zxid;
 /// The name of the file.
 pub const NAME: &str = "memberState";
 
-const ACCEPTED: &str = "loss accepted\n";
+const CONSENT_LINE: &str = "loss accepted\n";
 
 /// `None` if there is no file. A file that cannot be read has an empty text.
 pub fn read(directory: &Path) -> Option<String> {
@@ -47,11 +42,11 @@ pub fn write(directory: &Path, line: Option<&str>) -> io::Result<()> {
 /// file.
 pub fn accept_loss(directory: &Path) -> io::Result<()> {
     let mut file = File::options().append(true).open(directory.join(NAME))?;
-    file.write_all(ACCEPTED.as_bytes()).and_then(|()| file.sync_all())
+    file.write_all(CONSENT_LINE.as_bytes()).and_then(|()| file.sync_all())
 }
 
 pub(crate) fn is_loss_accepted(directory: &Path) -> bool {
-    read(directory).is_some_and(|text| text.ends_with(ACCEPTED))
+    read(directory).is_some_and(|text| text.ends_with(CONSENT_LINE))
 }
 
 /// When `accept-loss` added its line, in milliseconds since 1970.
@@ -80,10 +75,7 @@ pub fn last_trace(dirs: &DataDirs) -> Zxid {
         let Ok((bytes, _)) = File::open(&log.path).and_then(|file| FileMap::with_gaps(&file, 0)) else {
             continue;
         };
-        let mut from = 0;
-        while let Some((at, end)) = tail::good_record_from(&bytes, from, Zxid::ZERO) {
-            (last, from) = (records::read(&bytes, at).map_or(last, |record| last.max(record.zxid)), end);
-        }
+        last = tail::good_records(&bytes, 0, Zxid::ZERO).map(|record| record.zxid).fold(last, Zxid::max);
     }
     last
 }

@@ -86,7 +86,7 @@ pub(crate) fn is_unsynced_tail(dirs: &DataDirs, path: &Path, offset: usize) -> b
         && FileMap::open(path).is_ok_and(|bytes| {
             // A flipped bit in a length can make the bad record reach into the zeros after the log.
             let next = tail::good_record_from(&bytes, offset + 1, Zxid::ZERO);
-            tail::has_lost_sector(&bytes, offset, next.map_or(bytes.len(), |(begin, _)| begin))
+            tail::has_lost_sector(&bytes, offset, next.map_or(bytes.len(), |record| record.offset))
         })
 }
 

@@ -7,10 +7,10 @@ use crate::{
     data_dirs::{DataDirs, NamedFile, first_log_after},
     log::{
         history::warn_of_older_snapshot,
-        log_cursor::{DEFERRED_BYTES_MIN, LogCursor, READ_BYTES},
+        log_cursor::{LogCursor, READ_BYTES},
     },
     recovery::{Recovered, replay::warn_of_covered_damage},
-    snapshot::snapshot_scan::{is_whole_paced, looks_whole},
+    snapshot::snapshot_scan::{is_whole_paced, may_defer_check},
 };
 use rustix::fs::Advice;
 use std::{fs::File, path::PathBuf, time::Duration};
@@ -38,9 +38,10 @@ impl DeferredCheck {
             let mut cursor = LogCursor::open(log, Some(covered)).ok()?;
             cursor.skip_to_last_flush().then(|| (log.clone(), cursor.offset()))
         });
-        let snapshot = dirs.snapshots().ok()?.into_iter().find(|file| {
-            has_older_history && file.zxid == recovered.floor && looks_whole(&file.path, DEFERRED_BYTES_MIN)
-        });
+        let snapshot =
+            dirs.snapshots().ok()?.into_iter().find(|file| {
+                has_older_history && file.zxid == recovered.floor && may_defer_check(&file.path)
+            });
         (log.is_some() || snapshot.is_some()).then_some(Self { covered, log, snapshot })
     }
 

@@ -10,8 +10,13 @@ use crate::{
     log::history::{self, Run},
     read_ahead::{Feed, ReadAhead},
     recovery::{RecoveryError, read_error_at},
+    snapshot::snapshot_scan::{is_whole, may_defer_check},
 };
-use std::{io, path::PathBuf, thread::Scope};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    thread::Scope,
+};
 use zkfast_tree::{ApplyError, ReplayBatch, Tree, TreeConfig};
 use zkfast_wire::Zxid;
 
@@ -65,8 +70,13 @@ pub(crate) fn start<'scope>(
     rules: ReadRules,
 ) -> impl FnOnce(&mut Option<Tree>) -> Result<LogsRead, RecoveryError> {
     let read = move |feed: Feed<'_, LogBatch>| {
-        let before = if rules.is_shared() { history::before } else { history::before_at_startup };
-        let earlier = if history_bytes_max > 0 { before(dirs, after, history_bytes_max) } else { Ok(None) };
+        // A start leaves the checksum of a large snapshot to `DeferredCheck`. Learners need only the logs. If
+        // that snapshot is damaged and a truncation needs it, the member fetches the leader's snapshot.
+        let is_usable = |path: &Path| !rules.is_shared() && may_defer_check(path) || is_whole(path);
+        let earlier = match history_bytes_max {
+            0 => Ok(None),
+            bytes_max => history::find_older_history_with(dirs, after, bytes_max, is_usable),
+        };
         let (mut floor, mut history) =
             earlier.map_err(read_error_at(&dirs.logs))?.unwrap_or((after, Vec::new()));
         // A tool reads the records before the snapshot too, to report all damage. So does a server whose

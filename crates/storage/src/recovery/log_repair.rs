@@ -107,8 +107,9 @@ impl LogSurvey {
         let bytes = &*self.bytes;
         let (mut at, mut time_ms) = (LOG_HEADER.len().min(bytes.len()), 0);
         // A log written by zkfast records the last zxid of the previous log.
-        let end = self.later.first().map(|next| previous_log(&next.path).map_err(add_path(&next.path)));
-        let end = end.transpose()?.flatten();
+        let recorded_last =
+            self.later.first().map(|next| previous_log(&next.path).map_err(add_path(&next.path)));
+        let recorded_last = recorded_last.transpose()?.flatten();
         // A log written by Apache does not, but within an epoch its name follows that zxid.
         let before_next = self.later.first().map(|next| Zxid(next.zxid.0.saturating_sub(1)));
         loop {
@@ -136,13 +137,17 @@ impl LogSurvey {
             if verdict == Verdict::Clean {
                 return Ok(());
             }
-            let next = tail::good_record_from(bytes, at + 1, last).map(|(begin, _)| begin);
+            let next = tail::good_record_from(bytes, at + 1, last).map(|record| record.offset);
             if let Some((transaction, zxid)) = intact_transaction(bytes, at, [claimed_end, next], last) {
                 (at, last) = (transaction.end + 1, zxid);
                 self.stretches.push(Stretch::Mended { transaction, zxid });
                 continue;
             }
-            if verdict == Verdict::Torn && self.later.is_empty() || next.is_none() && end == Some(last) {
+            // Nothing acknowledged is lost if the newest log ends with a torn write, or if the next log
+            // records that this one ended here.
+            if verdict == Verdict::Torn && self.later.is_empty()
+                || next.is_none() && recorded_last == Some(last)
+            {
                 self.is_torn = true;
                 return Ok(());
             }
@@ -152,9 +157,11 @@ impl LogSurvey {
                 |at| records::read(bytes, at).is_ok_and(|record| record.zxid.0 == last.0.wrapping_add(2));
             let next = claimed_end.filter(|end| is_successor(*end)).or(next);
             let found = next.and_then(|next| records::read(bytes, next).ok());
-            let end = end.or(before_next.filter(|zxid| zxid.epoch() == last.epoch()));
-            let through =
-                found.map(|record| Zxid(record.zxid.0 - 1)).or(end).filter(|through| *through > last);
+            let last_in_file = recorded_last.or(before_next.filter(|zxid| zxid.epoch() == last.epoch()));
+            let through = found
+                .map(|record| Zxid(record.zxid.0 - 1))
+                .or(last_in_file)
+                .filter(|through| *through > last);
             self.stretches.push(Stretch::Lost(LostStretch { offset: at, after: last, through, time_ms }));
             let Some(next) = next else { return Ok(()) };
             at = next;

@@ -106,10 +106,6 @@ impl Repair {
             removal => removal,
         }
     }
-
-    fn removes(&self, log: &NamedFile) -> bool {
-        matches!(self, Self::Remove { path } if *path == log.path)
-    }
 }
 
 /// A range of zxids within one epoch that have no transaction. If one file has several gaps that were never
@@ -241,13 +237,12 @@ pub fn replay<E: From<ReplayError>>(
     after: Zxid,
     covered: Covered,
     rules: ReadRules,
-    mut apply: impl FnMut(Place<'_>) -> Result<(), E>,
+    mut apply: impl FnMut(ReplayedRecord<'_>) -> Result<(), E>,
 ) -> Result<(Replayed, SurvivedDamage), E> {
     let logs = dirs.logs().map_err(io_error("list", &dirs.logs))?;
     let (older, needed) = logs.split_at(first_log_after(&logs, after));
     let (used, unused) = needed.split_at(count_used(needed)?);
-    let mut progress = ReplayProgress::new(after, rules);
-    progress.plan_removals(unused);
+    let mut progress = ReplayProgress::new(after, rules, unused);
     for (index, log) in used.iter().enumerate() {
         let file = File::open(&log.path).map_err(io_error("open", &log.path))?;
         // Check the lock before reading: a log that is finished now will not change.
@@ -277,8 +272,9 @@ pub fn replay<E: From<ReplayError>>(
     if outcome.repairs.len() > unused.len() {
         outcome.repairs = [covered_tails, outcome.repairs].concat();
     }
-    let is_first_removed =
-        needed.first().is_some_and(|first| outcome.repairs.iter().any(|repair| repair.removes(first)));
+    let is_first_removed = needed
+        .first()
+        .is_some_and(|first| outcome.repairs.contains(&Repair::Remove { path: first.path.clone() }));
     // A tool skips these repairs: they do not affect the outcome, and a running server may still be finishing
     // the older log.
     if is_first_removed && !rules.is_shared() {
@@ -343,7 +339,10 @@ struct ReplayProgress {
 }
 
 impl ReplayProgress {
-    fn new(after: Zxid, rules: ReadRules) -> Self {
+    /// Plans to remove the `unused` logs. They are removed before a log is cut, newest first, so that an
+    /// interruption leaves no hole.
+    fn new(after: Zxid, rules: ReadRules, unused: &[NamedFile]) -> Self {
+        let repairs = unused.iter().rev().map(|log| Repair::Remove { path: log.path.clone() }).collect();
         Self {
             after,
             rules,
@@ -351,14 +350,8 @@ impl ReplayProgress {
             gap_inside: None,
             covered_tails: Vec::new(),
             survived: SurvivedDamage::default(),
-            outcome: Replayed { last: after, ..Replayed::default() },
+            outcome: Replayed { last: after, repairs, ..Replayed::default() },
         }
-    }
-
-    /// Unused logs are removed before a log is cut, newest first, so that an interruption leaves no hole.
-    fn plan_removals(&mut self, unused: &[NamedFile]) {
-        assert!(self.outcome.repairs.is_empty());
-        self.outcome.repairs.extend(unused.iter().rev().map(|log| Repair::Remove { path: log.path.clone() }));
     }
 
     /// Ends the history at `tail`, which is in the last log.
@@ -374,7 +367,7 @@ impl ReplayProgress {
         &mut self,
         cursor: &mut LogCursor,
         path: &Path,
-        apply: &mut impl FnMut(Place<'_>) -> Result<(), E>,
+        apply: &mut impl FnMut(ReplayedRecord<'_>) -> Result<(), E>,
     ) -> Result<Ending, E> {
         let mut indexer = LogIndexer::new(path.to_owned());
         let mut is_at_start = true;
@@ -397,7 +390,7 @@ impl ReplayProgress {
             }
             let is_next = zxid.0 == self.outcome.last.0 + 1;
             let is_after_hole = !is_next && self.note_jump(zxid, is_first_in_file, path, offset)?;
-            apply(Place { zxid, transaction, path, offset, is_after_hole })?;
+            apply(ReplayedRecord { zxid, transaction, path, offset, is_after_hole })?;
             self.outcome.last = zxid;
             self.outcome.records += 1;
         }
@@ -528,7 +521,7 @@ fn damage(cursor: LogCursor, ending: Ending, last: Option<Zxid>, bytes: &[u8]) -
 
 /// A record and where it was found.
 #[derive(Clone, Copy, Debug)]
-pub struct Place<'a> {
+pub struct ReplayedRecord<'a> {
     /// The zxid in the transaction's header.
     pub zxid: Zxid,
     /// Header, body and perhaps a digest.

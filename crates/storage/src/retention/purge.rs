@@ -89,10 +89,6 @@ impl PurgeMark {
         let holds = locked(&self.holds);
         holds.iter().filter_map(Weak::upgrade).map(|after| *after).min()
     }
-
-    fn raise(&self, floor: Zxid) {
-        self.floor.fetch_max(floor.0, Ordering::Release);
-    }
 }
 
 /// The result of a purge.
@@ -230,6 +226,7 @@ fn purge_by(
     let snapshots = dirs.snapshots().map_err(failed("list", &dirs.snapshots))?;
     let logs = dirs.logs().map_err(failed("list", &dirs.logs))?;
     let mut outcome = Purged::default();
+    // A tenth of the history plus the free space is a ninth of the free space alone.
     let bytes = free_bytes(&dirs.snapshots).min(free_bytes(&dirs.logs)) / (HISTORY_DISK_DIVISOR - 1);
     // The oldest snapshot to keep, and the allowance that this leaves.
     let with_history = |needed: Option<Zxid>| {
@@ -237,6 +234,8 @@ fn purge_by(
         (needed.map(|needed| allowance.oldest_snapshot(&snapshots, &logs, needed)), allowance)
     };
     let if_all_valid = with_history(snapshots.iter().rev().nth(kept - 1).map(|snapshot| snapshot.zxid));
+    // With `known` and a history, snapshots are read only if a removal depends on it. None is read if there
+    // are too few, if no file is old enough to remove, or if enough of those that stay are verified already.
     let (oldest_kept, mut allowance) = match (if_all_valid, known.filter(|_| !history.is_zero())) {
         ((None, allowance), Some(_)) => (None, allowance),
         ((Some(oldest), allowance), Some(_)) if !has_older(&snapshots, &logs, oldest) => (None, allowance),
@@ -262,7 +261,7 @@ fn purge_by(
         folder.zxid < oldest_kept && cut_off::is_uncommitted(&folder.path)
     })?;
     let floor = log_floor(&logs, oldest_kept, mark.oldest_hold(), free_bytes(&dirs.logs));
-    mark.raise(floor);
+    mark.floor.fetch_max(floor.0, Ordering::Release);
     // Remove snapshots first, so that an interruption leaves extra logs and never too few.
     let old_snapshots = snapshots.iter().filter(|snapshot| snapshot.zxid < oldest_kept);
     let needed_from = first_log_after(&logs, floor);
@@ -356,25 +355,20 @@ fn log_floor(logs: &[NamedFile], oldest_snapshot: Zxid, hold: Option<Zxid>, free
     oldest_snapshot
 }
 
-/// Zxid of the oldest snapshot to keep: the `kept`-th verified one from the newest.
+/// Zxid of the oldest snapshot to keep: the `kept`-th verified one from the newest. Adds those that fail
+/// the check to `invalid`.
 fn oldest_to_keep(
     snapshots: &[NamedFile],
     kept: usize,
     invalid: &mut Vec<PathBuf>,
     mut is_whole: impl FnMut(&Path) -> bool,
 ) -> Option<Zxid> {
-    let mut verified = 0;
-    for snapshot in snapshots.iter().rev() {
-        if is_whole(&snapshot.path) {
-            verified += 1;
-        } else {
-            invalid.push(snapshot.path.clone());
-        }
-        if verified == kept {
-            return Some(snapshot.zxid);
-        }
-    }
-    None
+    let mut verified = snapshots.iter().rev().filter(|snapshot| {
+        let is_valid = is_whole(&snapshot.path);
+        invalid.extend((!is_valid).then(|| snapshot.path.clone()));
+        is_valid
+    });
+    verified.nth(kept - 1).map(|snapshot| snapshot.zxid)
 }
 
 #[cfg(test)]

@@ -439,6 +439,7 @@ pub(crate) fn remove_unfinished(dirs: &DataDirs) -> io::Result<()> {
 pub struct Export {
     file: Unpacker<File>,
     sum: Adler32,
+    /// The zxid for the trailer. `None` once the trailer has been returned.
     zxid: Option<Zxid>,
     /// The total size of the download.
     pub bytes: u64,
@@ -454,7 +455,7 @@ impl Export {
 
     /// Puts the next bytes into an empty buffer; none at the end. Blocks.
     pub fn fill(&mut self, chunk: &mut Vec<u8>) -> io::Result<()> {
-        Read::by_ref(&mut self.file).take(EXPORT_BYTES as u64).read_to_end(chunk)?;
+        Read::by_ref(&mut self.file).take(COPY_CHUNK_BYTES as u64).read_to_end(chunk)?;
         if !chunk.is_empty() {
             self.sum.write(chunk);
         } else if let Some(zxid) = self.zxid.take() {
@@ -468,7 +469,9 @@ impl Export {
 
 /// The bytes of a snapshot file, generated from a view of the tree without touching the disk.
 pub struct SnapshotStream {
+    /// `None` after the last bytes.
     snapshot: Option<SnapshotWriter>,
+    /// The checksum of the bytes so far. `None` before the file header.
     sum: Option<Adler32>,
 }
 
@@ -499,8 +502,8 @@ impl SnapshotStream {
     }
 }
 
-/// Bytes of a file that are sent at a time.
-const EXPORT_BYTES: usize = 256 << 10;
+/// Bytes that a download or the unpacking of a snapshot copies at a time.
+const COPY_CHUNK_BYTES: usize = 256 << 10;
 
 /// Why a file is not a snapshot to start from.
 #[derive(Debug, thiserror::Error)]
@@ -552,12 +555,18 @@ impl PlainBytes {
         }
         let spill = || {
             let file = tempfile::tempfile_in(path.parent().unwrap_or(Path::new("")))?;
-            let mut file = io::BufWriter::with_capacity(EXPORT_BYTES, file);
+            let mut file = io::BufWriter::with_capacity(COPY_CHUNK_BYTES, file);
             io::copy(&mut io::Cursor::new(head).chain(unpacker), &mut file)?;
             FileMap::of(&file.into_inner().map_err(io::IntoInnerError::into_error)?)
         };
         spill().map(Self::Mapped).or_else(|_| compression.unpack(packed).map(Self::Unpacked))
     }
+}
+
+/// Maps a snapshot file, unless it fails Apache's quick test (P27).
+fn map_if_finished(path: &Path, compression: Compression) -> Result<FileMap, InvalidSnapshot> {
+    let file = FileMap::open(path)?;
+    if compression.looks_valid(&file) { Ok(file) } else { Err(InvalidSnapshot::Unfinished) }
 }
 
 impl SnapshotFile {
@@ -578,10 +587,7 @@ impl SnapshotFile {
         if compression == Compression::Plain {
             return Self::open(path).map(Some);
         }
-        let file = FileMap::open(path)?;
-        if !compression.looks_valid(&file) {
-            return Err(InvalidSnapshot::Unfinished);
-        }
+        let file = map_if_finished(path, compression)?;
         let (mut unpacker, mut head) = (compression.unpacker(&file[..]), Vec::new());
         if (unpacker.by_ref().take(bytes_max).read_to_end(&mut head)? as u64) < bytes_max {
             return Self::of_bytes(head).map(Some);
@@ -591,10 +597,7 @@ impl SnapshotFile {
     }
 
     fn open_as(path: &Path, compression: Compression) -> Result<Self, InvalidSnapshot> {
-        let file = FileMap::open(path)?;
-        if !compression.looks_valid(&file) {
-            return Err(InvalidSnapshot::Unfinished);
-        }
+        let file = map_if_finished(path, compression)?;
         let plain = match compression {
             Compression::Plain => PlainBytes::Mapped(file),
             packed => PlainBytes::unpack(packed, &file, path)?,

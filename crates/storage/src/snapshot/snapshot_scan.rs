@@ -9,9 +9,12 @@
 //! the other functions hold only one ACL or znode at a time.
 
 use super::compression::{Compression, Unpacker};
-use crate::snapshot::{
-    InvalidSnapshot, SEAL_BYTES, SNAPSHOT_HEADER, SnapshotFile, compare_seal, digest_trailer,
-    last_zxid_trailer,
+use crate::{
+    log::log_cursor::DEFERRED_BYTES_MIN,
+    snapshot::{
+        InvalidSnapshot, SEAL_BYTES, SNAPSHOT_HEADER, SnapshotFile, compare_seal, digest_trailer,
+        last_zxid_trailer,
+    },
 };
 use rustix::fs::{Advice, fadvise};
 use simd_adler32::Adler32;
@@ -53,10 +56,9 @@ pub enum SnapshotEntry<'a> {
 
 /// An entry as the file has it. The ACLs precede the znodes, which name them by number.
 enum RawEntry<'a> {
-    Session {
-        session: SessionId,
-        timeout_ms: i32,
-    },
+    /// A session and its timeout in milliseconds.
+    Session(SessionId, i32),
+    /// An ACL and its number.
     Acl(i64, &'a [Acl<'static>]),
     /// A znode and the number of its ACL. The znode's field `acl` is still empty.
     Node(StoredNode<'a>, i64),
@@ -109,12 +111,12 @@ pub(crate) fn is_whole_uncached(path: &Path) -> bool {
     is_whole_paced(path, &mut |_| true)
 }
 
-/// A quick test: whether the file is uncompressed, has at least `bytes_min` bytes, and ends with a seal.
-/// Reads only the seal, and does not verify its checksum.
-pub(crate) fn looks_whole(path: &Path, bytes_min: u64) -> bool {
+/// Whether a start may leave the checksum of this snapshot to `DeferredCheck`: the file is uncompressed, has
+/// at least [`DEFERRED_BYTES_MIN`], and ends with a seal. Reads only the seal.
+pub(crate) fn may_defer_check(path: &Path) -> bool {
     let has_seal = || {
         let (file, mut seal) = (File::open(path).ok()?, [0; SEAL_BYTES]);
-        let bytes = Some(file.metadata().ok()?.len()).filter(|bytes| *bytes >= bytes_min)?;
+        let bytes = Some(file.metadata().ok()?.len()).filter(|bytes| *bytes >= DEFERRED_BYTES_MIN)?;
         file.read_exact_at(&mut seal, bytes.checked_sub(SEAL_BYTES as u64)?).ok()?;
         Some(!matches!(compare_seal(&seal, 0), Err(InvalidSnapshot::Seal)))
     };
@@ -213,7 +215,7 @@ pub fn scan<E: From<InvalidSnapshot>>(
 ) -> Result<SnapshotFacts, E> {
     let mut lists = HashMap::new();
     scan_raw(plain, |entry| match entry {
-        RawEntry::Session { session, timeout_ms } => visit(SnapshotEntry::Session { session, timeout_ms }),
+        RawEntry::Session(session, timeout_ms) => visit(SnapshotEntry::Session { session, timeout_ms }),
         RawEntry::Acl(number, acl) => {
             lists.insert(number, Arc::from(acl));
             Ok(())
@@ -338,7 +340,7 @@ impl<R: Read> JuteStream<R> {
         let sessions = self.length("the number of sessions")?.unwrap_or(0);
         for _ in 0..sessions {
             let session = SessionId(i64::from_be_bytes(self.array()?));
-            visit(RawEntry::Session { session, timeout_ms: i32::from_be_bytes(self.array()?) })?;
+            visit(RawEntry::Session(session, i32::from_be_bytes(self.array()?)))?;
         }
         visit(RawEntry::Acl(OPEN_ACL, &[Acl::OPEN]))?;
         for _ in 0..self.length("the number of ACLs")?.unwrap_or(0) {

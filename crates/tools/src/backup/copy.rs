@@ -135,7 +135,8 @@ impl FileCopy<'_> {
         if !wants_oldest {
             return Ok(Some(newest.clone()));
         }
-        let history = history::before(dirs, newest.zxid, u64::MAX).map_err(ToolError::at(&dirs.logs))?;
+        let history =
+            history::find_older_history(dirs, newest.zxid, u64::MAX).map_err(ToolError::at(&dirs.logs))?;
         let reached = history.map_or(newest.zxid, |(oldest, _)| oldest)..newest.zxid;
         let oldest =
             snapshots.iter().filter(|file| reached.contains(&file.zxid)).find(is_valid).unwrap_or(newest);

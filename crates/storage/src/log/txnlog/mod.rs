@@ -213,6 +213,7 @@ impl<F: Flusher> TxnLog<F> {
     #[must_use = "a second look may see something else"]
     #[inline]
     pub fn reserve(&mut self, transaction_bytes: usize) -> Reserve {
+        // The answer is certain if the next segment is ready, or if the record fits into the current one.
         let is_known = self.rotation.has_next() || self.is_reserved(transaction_bytes);
         if !is_known {
             self.take_answers();
@@ -311,6 +312,7 @@ impl<F: Flusher> TxnLog<F> {
             // Meanwhile the old file grows past its reserved size, which is slower but correct.
             self.helper.shared.request_segment();
         }
+        // A batch beyond the zero-filled part would flush more slowly, so it also starts the next segment.
         self.rotation.has_next() && (is_due || end > self.current.segment.zeroed_bytes)
     }
 
