@@ -75,16 +75,16 @@ pub(crate) fn offer_admin_server(option: clap::Arg) -> clap::Arg {
 
 /// The environment variable that stands for an option. It is ignored if the program was called by the name of
 /// one of Apache's scripts, because those scripts ignore it.
-pub(crate) fn variable(name: &str) -> Option<OsString> {
+pub(crate) fn option_variable(name: &str) -> Option<OsString> {
     env::var_os(name).filter(|value| !value.is_empty() && Script::of_process().is_none())
 }
 
 fn text_variable(name: &str) -> Option<String> {
-    variable(name).map(|value| value.to_string_lossy().into_owned())
+    option_variable(name).map(|value| value.to_string_lossy().into_owned())
 }
 
 fn path_option(option: &Option<PathBuf>, name: &str) -> Option<PathBuf> {
-    option.clone().or_else(|| variable(name).map(PathBuf::from))
+    option.clone().or_else(|| option_variable(name).map(PathBuf::from))
 }
 
 fn joined(values: &[String]) -> Option<String> {
@@ -132,13 +132,14 @@ impl ConnectionOptions {
     }
 
     /// As [`Self::named_admin_servers`], with this host's default client port as the default.
-    pub(crate) fn admin_text(&self) -> String {
+    pub(crate) fn admin_addresses(&self) -> String {
         self.named_admin_servers().unwrap_or_else(|| "127.0.0.1".to_owned())
     }
 
-    /// Whether [`Self::admin_text`] comes from `--admin-server` or its variable.
-    pub(crate) fn names_admin_servers(&self) -> bool {
-        !self.admin_server.is_empty() || self.server.is_empty() && variable("ZKFAST_ADMIN_SERVER").is_some()
+    /// Whether [`Self::admin_addresses`] comes from `--admin-server` or its variable.
+    pub(crate) fn uses_admin_server_option(&self) -> bool {
+        !self.admin_server.is_empty()
+            || self.server.is_empty() && option_variable("ZKFAST_ADMIN_SERVER").is_some()
     }
 
     /// The USER:PASSWORD of a digest login. It is never on the command line, where other users would see it.
@@ -173,7 +174,7 @@ impl ConnectionOptions {
     }
 
     /// Adds the options to `flags`, as properties of the Java client.
-    pub(crate) fn added_to(&self, mut flags: JavaFlags) -> Result<JavaFlags, StartError> {
+    pub(crate) fn extend_java_flags(&self, mut flags: JavaFlags) -> Result<JavaFlags, StartError> {
         if let Some(properties) = path_option(&self.client_configuration, "ZKFAST_CLIENT_CONFIGURATION") {
             client::add_properties(&mut flags, &properties)?;
         }
@@ -195,7 +196,7 @@ impl ConnectionOptions {
     /// The TLS settings for AdminServers. They ignore `CLIENT_JVMFLAGS`, which may turn TLS on for the client
     /// port although the AdminServer uses plain HTTP.
     pub(crate) fn admin_tls(&self) -> Result<Option<Arc<ClientConfig>>, StartError> {
-        tls(&ClientKeys::read(&self.added_to(JavaFlags::default())?)?)
+        tls(&ClientKeys::read(&self.extend_java_flags(JavaFlags::default())?)?)
     }
 
     /// TLS, SASL and the choice of addresses. The files in `config_dir` may set `CLIENT_JVMFLAGS`.
@@ -205,7 +206,7 @@ impl ConnectionOptions {
             config_dir.map(Path::to_owned).or(variable).or_else(|| Some(Installation::of_process()?.conf));
         let environment =
             config_dir.map_or_else(Environment::of_process, |dir| scripts::environment(&dir.join("zoo.cfg")));
-        let keys = ClientKeys::read(&self.added_to(JavaFlags::of_client(&environment))?)?;
+        let keys = ClientKeys::read(&self.extend_java_flags(JavaFlags::of_client(&environment))?)?;
         let mut sasl = None;
         if let (Some((_, Err(_))), Err(error), Some(Script::Cli)) =
             (&keys.sasl.jaas, keys.section(), Script::of_process())

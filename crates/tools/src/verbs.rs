@@ -130,7 +130,7 @@ fn status(status: &StatusArguments) -> Result<ExitCode, StartError> {
             (moved.host.as_str(), moved.port).to_socket_addrs().ok().and_then(|mut found| found.next());
         arguments.client_address = arguments.client_address.or(address.map(|address| address.ip()));
     }
-    let client = connection.added_to(JavaFlags::of_client_variable(&environment))?;
+    let client = connection.extend_java_flags(JavaFlags::of_client_variable(&environment))?;
     let server = probe::LocalServer { lines: Lines::read(&config)?, arguments, client, cfg };
     Ok(if json { probe::status_json(&server) } else { probe::status(&server) })
 }

@@ -25,7 +25,7 @@ fn find_leader(connection: &ConnectionOptions) -> Option<String> {
         |server: &str| server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     connection
         .named_servers()
-        .filter(|named| *named == connection.admin_text() && named.split(',').any(has_port))?;
+        .filter(|named| *named == connection.admin_addresses() && named.split(',').any(has_port))?;
     let members = discovery::reachable_members(connection);
     members.iter().find(|member| member.role() == "leader").map(cluster_status::address)
 }
@@ -40,8 +40,9 @@ struct NewLeader {
 fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, ToolError> {
     let mut remote = Remote::new(&arguments.connection)?;
     let target = arguments.path_of(HANDOVER);
+    // A follower replies with 409 Conflict.
     let (mut reasons, mut followers, mut is_refused) = (Vec::new(), 0, false);
-    for _ in 0..remote.len() {
+    for _ in 0..remote.server_count() {
         match remote.post(&target).map(|fields| fields["leader_id"].as_i64()) {
             Ok(Some(leader)) => {
                 Printer::new(arguments.format)
@@ -69,7 +70,7 @@ fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, Tool
     }
     // Search only if all servers have replied as followers. One without a reply may have handed over.
     if may_search
-        && followers == remote.len()
+        && followers == remote.server_count()
         && let Some(leader) = find_leader(&arguments.connection)
     {
         let connection = discovery::with_servers(&arguments.connection, vec![leader]);

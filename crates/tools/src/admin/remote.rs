@@ -40,7 +40,7 @@ pub(crate) enum RemoteError {
     Refused(String),
     /// The server has purged the logs that follow the backup's last zxid.
     #[error("{0}")]
-    Gone(String),
+    Purged(String),
     /// The server has a different transaction at the backup's last zxid.
     #[error("{0}")]
     OtherHistory(String),
@@ -86,7 +86,7 @@ pub(crate) struct Remote {
     authorization: String,
     tls: Option<TlsConnector>,
     /// Whether no option or variable names a server.
-    is_default: bool,
+    uses_default_address: bool,
 }
 
 /// A response whose body is still to be read.
@@ -105,7 +105,7 @@ pub(crate) struct Download<'a> {
 impl Remote {
     pub(crate) fn new(options: &ConnectionOptions) -> Result<Self, ToolError> {
         let urls: Result<Vec<AdminUrl>, _> =
-            options.admin_text().split_terminator(',').map(str::parse).collect();
+            options.admin_addresses().split_terminator(',').map(str::parse).collect();
         let urls = urls.map_err(|reason| ToolError::Usage(reason.to_owned()))?;
         if urls.is_empty() {
             return Err(ToolError::Usage("the list of servers is empty".to_owned()));
@@ -137,16 +137,18 @@ impl Remote {
             connection: None,
             authorization,
             tls: tls.map(TlsConnector::from),
-            is_default: options.named_admin_servers().is_none(),
+            uses_default_address: options.named_admin_servers().is_none(),
         })
     }
 
     /// One `Remote` for each named server, with that server as its current one.
-    pub(crate) fn each(options: &ConnectionOptions) -> Result<Vec<Self>, ToolError> {
-        (0..Self::new(options)?.len()).map(|current| Ok(Self { current, ..Self::new(options)? })).collect()
+    pub(crate) fn one_per_server(options: &ConnectionOptions) -> Result<Vec<Self>, ToolError> {
+        (0..Self::new(options)?.server_count())
+            .map(|current| Ok(Self { current, ..Self::new(options)? }))
+            .collect()
     }
 
-    pub(crate) fn len(&self) -> usize {
+    pub(crate) fn server_count(&self) -> usize {
         self.urls.len()
     }
 
@@ -193,12 +195,12 @@ impl Remote {
             let offset = header(routes::OFFSET_HEADER).and_then(|text| text.parse().ok());
             return Ok(Download { runtime: &self.runtime, body, chunk: Bytes::new(), zxid, time_ms, offset });
         }
-        let fields = self.fields(body, REPLY_BYTES_MAX);
+        let fields = self.read_json(body, REPLY_BYTES_MAX);
         let message =
             fields["error"].as_str().map_or(head.status.to_string(), |error| escaped(error).into_owned());
         let message = format!("{url}: {}", message.trim_end_matches('.'));
         Err(match head.status {
-            StatusCode::GONE => RemoteError::Gone(message),
+            StatusCode::GONE => RemoteError::Purged(message),
             StatusCode::CONFLICT => RemoteError::OtherHistory(message),
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => RemoteError::NotReady(message),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_IMPLEMENTED => {
@@ -234,7 +236,7 @@ impl Remote {
         let url = self.url();
         let exchanged = self.runtime.block_on(self.exchange(None, method, target));
         let (_connection, response) = exchanged.map_err(|error| (None, format!("{url}: {error}")))?;
-        let (status, fields) = (response.status(), self.fields(response.into_body(), bytes_max));
+        let (status, fields) = (response.status(), self.read_json(response.into_body(), bytes_max));
         match fields["error"].as_str() {
             Some(error) => Err((Some(status), format!("{url}: {}", escaped(error)))),
             None if status == StatusCode::OK => Ok(fields),
@@ -243,7 +245,7 @@ impl Remote {
     }
 
     /// Parses a JSON response; null if the body is not JSON.
-    fn fields(&self, body: Incoming, bytes_max: usize) -> serde_json::Value {
+    fn read_json(&self, body: Incoming, bytes_max: usize) -> serde_json::Value {
         let body = self
             .runtime
             .block_on(async { timeout(READ_TIMEOUT, Limited::new(body, bytes_max).collect()).await });
@@ -258,13 +260,13 @@ impl Remote {
         method: Method,
         target: &str,
     ) -> io::Result<(AuthorizedLink, Response<Incoming>)> {
-        let send = async |mut login: AuthorizedLink| {
+        let send = async |mut connection: AuthorizedLink| {
             let mut request = Request::builder().method(&method).uri(target);
-            for authorization in &login.authorizations {
+            for authorization in &connection.authorizations {
                 request = request.header(AUTHORIZATION, authorization);
             }
-            let response = login.link.send(request.header(TE, "trailers")).await?;
-            io::Result::Ok((login, response))
+            let response = connection.link.send(request.header(TE, "trailers")).await?;
+            io::Result::Ok((connection, response))
         };
         if let Some(idle) = idle {
             match send(idle).await {
@@ -274,12 +276,12 @@ impl Remote {
             }
         }
         let send_as = async |authorization| send(self.log_in(authorization).await?).await;
-        let (login, response) = send_as(&*self.authorization).await?;
+        let (connection, response) = send_as(&*self.authorization).await?;
         // Without admin.needClientAuth the server has not requested the certificate.
         if response.status() == StatusCode::UNAUTHORIZED && self.authorization == "x509" {
             return send_as("ip").await;
         }
-        Ok((login, response))
+        Ok((connection, response))
     }
 
     /// Connects to the current server. Its local login, if readable, is added to `authorization`.
@@ -287,7 +289,7 @@ impl Remote {
         let tls = self.tls.as_ref();
         let (authorization, (link, local)) = match dial::connect(self.url(), tls).await {
             // The user has not named this server, so it must not receive the user's password.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && self.is_default => {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && self.uses_default_address => {
                 ("ip", connect_to_installed_server(tls).await?)
             }
             connected => (authorization, connected?),

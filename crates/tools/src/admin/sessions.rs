@@ -40,7 +40,7 @@ pub(crate) fn run(verb: &SessionsVerb) -> Result<ExitCode, ToolError> {
 /// Connection options for the members that are not in `known`. `None` if there are none, or if the user has
 /// named AdminServers and no client ports.
 fn other_members(connection: &ConnectionOptions, known: &BTreeSet<i64>) -> Option<ConnectionOptions> {
-    if connection.names_admin_servers() {
+    if connection.uses_admin_server_option() {
         return None;
     }
     let members = discovery::reachable_members(connection);
@@ -91,6 +91,7 @@ struct MergedListing {
     addresses: Option<AddressRanking>,
     /// Whether a member has left out rows because of the limit.
     is_cut: bool,
+    /// The ids of the servers that have replied, and of all members that their replies name.
     answered: BTreeSet<i64>,
     members: BTreeSet<i64>,
     failures: BTreeSet<String>,
@@ -99,7 +100,7 @@ struct MergedListing {
 impl MergedListing {
     /// Queries all servers in parallel, because each measures its request rates for 1 s before it replies.
     fn query_all(&mut self, connection: &ConnectionOptions, target: &str) -> Result<(), ToolError> {
-        for outcome in in_parallel(Remote::each(connection)?, |remote| remote.query(target)) {
+        for outcome in in_parallel(Remote::one_per_server(connection)?, |remote| remote.query(target)) {
             match outcome {
                 Ok(reply) => self.add(&reply),
                 Err(failure) => _ = self.failures.insert(explain(failure)),
@@ -239,7 +240,7 @@ fn session_table(rows: &[ListedSession]) -> String {
 }
 
 fn close(access: &AdminAccess, ids: &[SessionId]) -> Result<ExitCode, ToolError> {
-    let named = Remote::each(&access.connection)?;
+    let named = Remote::one_per_server(&access.connection)?;
     let mut others = None;
     let (mut closed, mut failed) = (Vec::new(), Vec::new());
     let mut printer = Printer::new(access.format);
@@ -251,7 +252,7 @@ fn close(access: &AdminAccess, ids: &[SessionId]) -> Result<ExitCode, ToolError>
         if !is_closed {
             if others.is_none() {
                 let found = other_members(&access.connection, &BTreeSet::new());
-                others = Some(found.as_ref().map(Remote::each).transpose()?.unwrap_or_default());
+                others = Some(found.as_ref().map(Remote::one_per_server).transpose()?.unwrap_or_default());
             }
             let is_new = |other: &&Remote| named.iter().all(|remote| remote.url() != other.url());
             is_closed = close_through(others.iter().flatten().filter(is_new), &target, &mut failures);

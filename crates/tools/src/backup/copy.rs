@@ -6,7 +6,7 @@
 use super::{losses::FileAssessment, salvage::Salvage};
 use crate::{
     error::ToolError,
-    files::{output::Printer, place, tree_config},
+    files::{lenient_tree_config, output::Printer, place},
 };
 use std::path::Path;
 use zkfast_config::calendar;
@@ -28,6 +28,7 @@ use zkfast_wire::{TxnHeader, Zxid};
 pub(super) struct CopyOptions<'a> {
     pub(super) from: &'a Path,
     pub(super) data_log_dir: Option<&'a Path>,
+    /// Start at the oldest usable snapshot, not at the newest.
     pub(super) history: bool,
     /// Only the state at this zxid is needed.
     pub(super) until: Option<Zxid>,
@@ -47,10 +48,11 @@ pub(super) fn copy_files(
         let last = copy.run(options, salvage.is_given())?;
         Ok::<_, ToolError>((last, copy.assessment))
     };
+    // `read_steadily` repeats a faulty copy if a running server has changed the files meanwhile.
     let (last, assessment) = forecast::read_steadily(dirs, copy, |outcome| {
         !outcome.as_ref().is_ok_and(|(_, assessment)| assessment.losses.is_empty())
     })?;
-    assessment.losses.iter().try_for_each(|loss| salvage.accept(loss, printer))?;
+    assessment.losses.iter().try_for_each(|loss| salvage.accept_loss(loss, printer))?;
     assessment.warnings.iter().for_each(|warning| printer.note(format_args!("warning: {warning}")));
     salvage.has_loss |= assessment.lacks_history && options.until.is_none();
     writer.commit(None)?;
@@ -90,7 +92,7 @@ impl FileCopy<'_> {
             (self.choose_snapshot(options.history)?, Zxid(i64::MAX))
         };
         let base = snapshot.as_ref().map_or(Zxid::ZERO, |snapshot| snapshot.zxid);
-        let logs = place::files(self.dirs)?.1;
+        let logs = place::snapshots_and_logs(self.dirs)?.1;
         let logs = &logs[first_log_after(&logs, base)..];
         let exact_from = self.copy_snapshot(snapshot.as_ref(), logs)?;
         let last = self.copy_transactions(logs, base, end)?;
@@ -126,7 +128,7 @@ impl FileCopy<'_> {
     /// reach that one without a gap. `None` stands for the empty tree, if there are only logs.
     fn choose_snapshot(&mut self, wants_oldest: bool) -> Result<Option<NamedFile>, ToolError> {
         let Self { dirs, printer, assessment, .. } = self;
-        let snapshots = place::files(dirs)?.0;
+        let snapshots = place::snapshots_and_logs(dirs)?.0;
         let Some(first) = snapshots.first() else { return Ok(None) };
         printer.stage("choosing a snapshot", None);
         let is_valid = |file: &&NamedFile| printer.check_snapshot(&file.path).is_ok();
@@ -155,7 +157,7 @@ impl FileCopy<'_> {
     /// Returns the first zxid that can be restored. A fuzzy snapshot has parts of later transactions.
     fn copy_snapshot(&mut self, snapshot: Option<&NamedFile>, logs: &[NamedFile]) -> Result<Zxid, ToolError> {
         let Self { printer, writer, .. } = self;
-        printer.stage("copying", Some(place::bytes(logs.iter().chain(snapshot))));
+        printer.stage("copying", Some(place::total_bytes(logs.iter().chain(snapshot))));
         let (zxid, facts) = if let Some(NamedFile { zxid, path }) = snapshot {
             let file = printer.open_snapshot(path).map_err(ToolError::at(path))?;
             (*zxid, writer.put_snapshot(file)?.map_err(ToolError::at(path))?)
@@ -173,7 +175,7 @@ impl FileCopy<'_> {
         let Self { printer, writer, assessment, .. } = self;
         let mut last = base;
         let options = ScanOptions { checks_ends: true, ..ScanOptions::after(base) };
-        let scanned = log_scan::scan(logs, options, &printer.on_read(), |event| {
+        let scanned = log_scan::scan(logs, options, &printer.progress_callback(), |event| {
             match event {
                 _ if last >= end => return Err(CopyStop::PastEnd),
                 LogEvent::Record(Record { zxid, transaction, .. }, _) if zxid > last => {
@@ -201,7 +203,7 @@ impl FileCopy<'_> {
 /// Fails if the directories have no data, or if a part of it seems to be elsewhere.
 fn list_snapshots(dirs: &DataDirs, options: &CopyOptions<'_>) -> Result<Vec<NamedFile>, ToolError> {
     misnamed::check(dirs).map_err(ToolError::Failed)?;
-    let (snapshots, logs) = place::files(dirs)?;
+    let (snapshots, logs) = place::snapshots_and_logs(dirs)?;
     // A snapshot alone may be a directory that was just restored, or one whose logs are elsewhere.
     let is_log_dir_known = options.from.is_file() || options.data_log_dir.is_some();
     match (snapshots.is_empty(), logs.is_empty()) {
@@ -221,7 +223,7 @@ fn list_snapshots(dirs: &DataDirs, options: &CopyOptions<'_>) -> Result<Vec<Name
 
 /// The snapshot of the empty tree, which a server writes when it starts without a snapshot.
 fn initial_snapshot() -> Vec<u8> {
-    let mut tree = Tree::new(tree_config());
+    let mut tree = Tree::new(lenient_tree_config());
     let (mut writer, mut body) = (tree.snapshot(), Vec::new());
     while writer.next_chunk(&mut body) {}
     sealed(body)

@@ -9,13 +9,12 @@ use super::{
     copy::{CopyOptions, copy_files},
     follow::{self, Position},
     replacement,
-    salvage::Salvage,
+    salvage::{Salvage, exit_code},
 };
 use crate::{
     admin::remote::Remote,
     error::ToolError,
     files::{
-        WARNINGS,
         output::Printer,
         place::{self, ToolInput},
     },
@@ -60,19 +59,19 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
         refuse_foreign_partial(path)?;
     }
     let mut printer = Printer::new(arguments.format);
-    let (writer, last, code) = match &arguments.from {
+    let (writer, last, has_loss) = match &arguments.from {
         Some(from) => {
             let data_log_dir = arguments.data_log_dir.as_deref();
             let dirs = match ToolInput::of(from, data_log_dir)? {
                 ToolInput::Directories(dirs) => dirs,
-                other => return Err(other.refuse(from, "a data directory")),
+                other => return Err(other.wrong_kind(from, "a data directory")),
             };
             let source = std::path::absolute(&dirs.snapshots).map_err(ToolError::at(from))?;
             let options = CopyOptions { from, data_log_dir, history: arguments.history, until: None };
             let mut salvage = Salvage::of_process(arguments.salvage);
             let copy = |writer: &mut _| copy_files(&dirs, &options, &mut salvage, writer, &printer);
             let (writer, last) = create(path, &source.to_string_lossy(), copy)?;
-            (writer, last, salvage.exit_code())
+            (writer, last, salvage.has_loss)
         }
         None => {
             let mut remote = Remote::new(&arguments.connection)?;
@@ -81,7 +80,7 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
                 let (writer, span) = BackupWriter::resume(path, |offset| printer.bar.set_position(offset))?;
                 (writer, Position { last: span.last, checksum: span.last_checksum, offset: None })
             } else {
-                let source = arguments.connection.admin_text();
+                let source = arguments.connection.admin_addresses();
                 create(path, &source, |writer| follow::first_snapshot(&mut remote, writer, &printer))?
             };
             let has_gap = if arguments.follow {
@@ -91,7 +90,7 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
                 confirm(&remote, &printer);
                 false
             };
-            (writer, position.last, if has_gap { ExitCode::from(WARNINGS) } else { ExitCode::SUCCESS })
+            (writer, position.last, has_gap)
         }
     };
     let name = if is_piped { "to standard output".into() } else { path.to_string_lossy() };
@@ -104,7 +103,7 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
     } else {
         printer.result(&text, &json)?;
     }
-    Ok(code)
+    Ok(exit_code(has_loss))
 }
 
 /// A new backup deletes `NAME.partial`. Other programs, such as rclone, use that suffix too.

@@ -56,7 +56,7 @@ pub(crate) fn first_snapshot(
     let begun = Instant::now();
     loop {
         let mut errors = Vec::new();
-        for _ in 0..remote.len() {
+        for _ in 0..remote.server_count() {
             match append_snapshot(remote, writer, None)? {
                 Ok(position) => return Ok(position),
                 Err(error) => errors.push(error),
@@ -178,18 +178,19 @@ pub(crate) fn follow(
         errors.push(error);
         remote.next_server();
         position.offset = None;
-        if errors.len() < remote.len() {
+        if errors.len() < remote.server_count() {
             continue;
         }
 
         // Each server has failed once, in this order, and the first is the current one again.
         let errors = std::mem::take(&mut errors);
-        let is_gone = |error: &RemoteError| matches!(error, RemoteError::Gone(_));
+        let is_purged = |error: &RemoteError| matches!(error, RemoteError::Purged(_));
         if stopping.is_some() || errors.iter().all(|error| matches!(error, RemoteError::Refused(_))) {
             return Err(stale(position, &join_errors(&errors)));
         }
-        if let Some(index) = errors.iter().position(is_gone)
-            && (errors.iter().all(is_gone) || last_success.elapsed() >= GRACE)
+        // Continue from a new snapshot if all servers have purged the logs, or the others stay unavailable.
+        if let Some(index) = errors.iter().position(is_purged)
+            && (errors.iter().all(is_purged) || last_success.elapsed() >= GRACE)
         {
             (0..index).for_each(|_| remote.next_server());
             match append_snapshot(remote, writer, Some(position.last))? {

@@ -3,7 +3,7 @@
 //!
 //! The check ignores zoo.cfg: neither an invalid key nor a running server must make a backup fail.
 
-use crate::files::{output::Printer, place, tree_config};
+use crate::files::{lenient_tree_config, output::Printer, place};
 use std::path::PathBuf;
 use zkfast_host::launch::{
     forecast,
@@ -58,7 +58,7 @@ impl FileAssessment {
         // Only a server without other voters writes this marker, which names a log that it needs.
         let is_only_copy = needed_log::read(&dirs.snapshots) != Zxid::ZERO;
         let options = RecoveryOptions { trusts_empty: true, is_only_copy, ..RecoveryOptions::default() };
-        match RecoveryPlan::read(dirs, &tree_config(), &options, rules) {
+        match RecoveryPlan::read(dirs, &lenient_tree_config(), &options, rules) {
             Ok(plan) => {
                 this.warnings.extend((!plan.has_tree()).then(|| forecast::too_large(tree_bytes_max)));
                 this.note_recovered(dirs, &plan.into_recovered(), committed);
@@ -77,7 +77,7 @@ impl FileAssessment {
             self.losses.push(format!(
                 "{log} is missing or empty, and no snapshot has its acknowledged writes. {hint}"
             ));
-        } else if place::has_outlived_logs(dirs) && !needed_log::is_none_needed(&dirs.snapshots) {
+        } else if place::lacks_all_logs(dirs) && !needed_log::is_none_needed(&dirs.snapshots) {
             self.losses.push(format!(
                 "there is no log in {}, so the writes after the newest snapshot are missing. {hint}",
                 dirs.logs.display()

@@ -4,7 +4,7 @@
 //! before, and its clients may recreate their znodes. So the children of `/` are compared as well.
 
 use super::salvage::own_command;
-use crate::{error::ToolError, files::replay::mode_of};
+use crate::{error::ToolError, files::replay::restorable_mode};
 use std::{collections::HashMap, path::Path};
 use zkfast_client::path;
 use zkfast_host::{
@@ -74,7 +74,7 @@ impl Outline {
             let SnapshotEntry::Node(StoredNode { path, stat, .. }) = entry else { return Ok(()) };
             if path == "/" {
                 top_creates = stat.cversion;
-            } else if mode_of(Owner::decode(stat.ephemeral_owner, true)).is_some() {
+            } else if restorable_mode(Owner::decode(stat.ephemeral_owner, true)).is_some() {
                 top_znodes.extend(top_key(path).map(|key| (key, (stat.czxid, stat.ctime_ms))));
             }
             Ok(())

@@ -7,15 +7,18 @@
 //! second leader. A data directory keeps its own membership. The backup's membership goes into a separate
 //! file, which only a server of the same ensemble uses (`known_members` in zkfast-host).
 
-use super::{arguments::RestoreArguments, salvage::Salvage};
+use super::{
+    arguments::RestoreArguments,
+    salvage::{Salvage, exit_code},
+};
 use crate::{
     error::ToolError,
     files::{
         backup_span::{self, span_text},
+        lenient_tree_config,
         output::Printer,
         place::{self, ToolInput},
         point::{HistoryPoint, TimeCrossings},
-        tree_config,
     },
     text::json::AsText,
 };
@@ -68,7 +71,7 @@ pub(super) fn check_digest(
     printer: &Printer,
 ) -> Result<(), ToolError> {
     tree.settle_digest();
-    digest_finding(tree, source).map_or(Ok(()), |finding| salvage.accept(finding, printer))
+    digest_finding(tree, source).map_or(Ok(()), |finding| salvage.accept_loss(finding, printer))
 }
 
 #[derive(Serialize)]
@@ -99,7 +102,7 @@ pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
                 path.display()
             )));
         }
-        other => return Err(other.refuse(path, "a backup")),
+        other => return Err(other.wrong_kind(path, "a backup")),
     };
     check_digest(&mut tree, path, &mut salvage, &printer)?;
 
@@ -162,7 +165,7 @@ pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
         replaced,
     };
     printer.result(&lines.join("\n"), &json)?;
-    Ok(salvage.exit_code())
+    Ok(exit_code(salvage.has_loss))
 }
 
 fn destinations(arguments: &RestoreArguments) -> Result<Vec<Destination>, ToolError> {
@@ -259,7 +262,7 @@ pub(super) fn load_snapshot(path: &Path, printer: &Printer) -> Result<SavedState
         let facts = snapshot_scan::check(&plain[..])?;
         let zxid = place::named_zxid(path).unwrap_or_default().max(facts.newest);
         Ok(SavedState {
-            tree: SnapshotFile::of_bytes(plain)?.load(tree_config(), zxid)?,
+            tree: SnapshotFile::of_bytes(plain)?.load(lenient_tree_config(), zxid)?,
             time_ms: None,
             epoch: zxid.epoch(),
         })
@@ -280,7 +283,7 @@ pub(super) fn load_backup(
     let last = match (index.damage, restorable) {
         (None, Some(span)) => span.last,
         (Some(damage), Some(span)) => {
-            salvage.accept(format_args!("{damage}. All after {} is lost", span.last), printer)?;
+            salvage.accept_loss(format_args!("{damage}. All after {} is lost", span.last), printer)?;
             span.last
         }
         (Some(damage), None) => return Err(damage.into()),
@@ -288,7 +291,7 @@ pub(super) fn load_backup(
             return Err(ToolError::Failed(format!("{} ends inside its snapshot", path.display())));
         }
     };
-    if let Some(mut crossings) = until.and_then(TimeCrossings::after) {
+    if let Some(mut crossings) = until.and_then(TimeCrossings::just_after) {
         let mut reader = BackupReader::open(path)?;
         // Damage was reported above, and a backup that is kept current may have grown since.
         while let Ok(Some(item)) = reader.next_item() {
@@ -298,7 +301,7 @@ pub(super) fn load_backup(
                 crossings.add(record.zxid, time_ms);
             }
         }
-        crossings.require_one(path)?;
+        crossings.require_unambiguous(path)?;
     }
     let span =
         choose_span(&index.spans, until.unwrap_or(HistoryPoint::Zxid(last))).map_err(ToolError::at(path))?;

@@ -2,7 +2,7 @@
 
 use crate::{
     error::ToolError,
-    files::{WARNINGS, output::Printer},
+    files::{EXIT_CODE_WARNINGS, output::Printer},
 };
 use std::{fmt::Display, process::ExitCode};
 use zkfast_host::text::shell_word;
@@ -19,7 +19,8 @@ impl Salvage {
     /// For `zkfast backup` and `zkfast restore`. The advice repeats their command line with `--salvage`.
     pub(super) fn of_process(is_given: bool) -> Self {
         // The command ends its line, so that it can be copied.
-        let how = format!("run: {} --salvage\nThat command exits with code {WARNINGS}.", own_command());
+        let how =
+            format!("run: {} --salvage\nThat command exits with code {EXIT_CODE_WARNINGS}.", own_command());
         Self::new(is_given, &how)
     }
 
@@ -34,7 +35,7 @@ impl Salvage {
     }
 
     /// Warns of `loss`, or fails without the option.
-    pub(super) fn accept(&mut self, loss: impl Display, printer: &Printer) -> Result<(), ToolError> {
+    pub(super) fn accept_loss(&mut self, loss: impl Display, printer: &Printer) -> Result<(), ToolError> {
         if let Some(advice) = &self.advice {
             return Err(ToolError::Failed(format!("{loss}. {advice}")));
         }
@@ -42,10 +43,11 @@ impl Salvage {
         self.has_loss = true;
         Ok(())
     }
+}
 
-    pub(super) fn exit_code(&self) -> ExitCode {
-        if self.has_loss { ExitCode::from(WARNINGS) } else { ExitCode::SUCCESS }
-    }
+/// The exit code of a backup or a restore that has succeeded, perhaps with only a part of the data.
+pub(super) fn exit_code(has_loss: bool) -> ExitCode {
+    if has_loss { ExitCode::from(EXIT_CODE_WARNINGS) } else { ExitCode::SUCCESS }
 }
 
 /// The command line of this process, for a shell in the same working directory.

@@ -60,7 +60,7 @@ pub(crate) fn load(
                 other => other,
             })?
         }
-        _ => return Err(input.refuse(source, "a backup or a data directory")),
+        _ => return Err(input.wrong_kind(source, "a backup or a data directory")),
     };
     printer.end_bar();
     check_digest(&mut tree, source, salvage, &printer)?;
@@ -76,7 +76,7 @@ fn zxid_at<'a>(
     if let HistoryPoint::Zxid(zxid) = point {
         return Ok(Some(zxid));
     }
-    let (mut crossings, mut found) = (TimeCrossings::after(point), None);
+    let (mut crossings, mut found) = (TimeCrossings::just_after(point), None);
     for logs in parts.filter_map(|part| part.logs().ok()) {
         let mut last_before_point = None;
         let options = ScanOptions::thorough(Zxid::ZERO);
@@ -94,6 +94,6 @@ fn zxid_at<'a>(
             Ok(())
         });
     }
-    crossings.iter().try_for_each(|crossings| crossings.require_one(source))?;
+    crossings.iter().try_for_each(|crossings| crossings.require_unambiguous(source))?;
     Ok(found)
 }

@@ -15,8 +15,6 @@ mod zoo_cfg;
 
 use std::{process::ExitCode, time::Duration};
 
-use zkfast_wire::Ensemble;
-
 use crate::{
     installation::config_text,
     status::cluster_status,
@@ -128,7 +126,8 @@ fn accept_survey(
             Err(failure) => skipped.push((server.clone(), failure)),
         }
     }
-    if action != Action::Start && skipped.is_empty() && hosts.iter().all(|host| host.found.config.is_none()) {
+    let has_no_ensemble = skipped.is_empty() && hosts.iter().all(|host| host.installed.config.is_none());
+    if has_no_ensemble && action != Action::Start {
         let location = if arguments.hosts.is_some() { "on these hosts" } else { "on this machine" };
         return Err(vec![format!(
             "there is no ensemble in {} {location}. Name its --dir and --hosts, or run zkfast ensemble start.",
@@ -146,10 +145,11 @@ fn surveyed_cluster(rollout: &Rollout<'_>) -> Cluster {
 fn show_status(arguments: &EnsembleArguments, mut rollout: Rollout<'_>) -> ExitCode {
     let installed = rollout.hosts.iter().map(|host| &host.data.members);
     rollout.members = config_text::newest(installed).unwrap_or(rollout.members);
-    let diverged = rollout.hosts.iter().filter(|host| rollout.has_diverged(host, &host.state));
-    let diverged: Vec<_> = diverged.map(|host| rollout.id_of(host)).collect();
-    let cluster = surveyed_cluster(&rollout);
-    cluster_status::print(&cluster, arguments.format.is_json(), &diverged, &[])
+    let mut cluster = surveyed_cluster(&rollout);
+    for host in rollout.hosts.iter().filter(|host| rollout.has_diverged(host, &host.state)) {
+        cluster.reasons.insert(rollout.id_of(host), zkfast_storage::diverged::REASON.to_owned());
+    }
+    cluster_status::print(&cluster, arguments.format.is_json(), &[])
 }
 
 fn stop(arguments: &EnsembleArguments, rollout: &Rollout<'_>) -> Result<(), Report> {
@@ -206,7 +206,7 @@ fn launch<'a>(
     };
     print("\n");
     // Ignore the exit code of the status, because the rollout has succeeded.
-    let _ = cluster_status::print(&cluster, false, &[], &[]);
+    let _ = cluster_status::print(&cluster, false, &[]);
     show_addresses(&rollout, &cluster);
     Ok(())
 }
@@ -215,7 +215,7 @@ fn launch<'a>(
 fn plan_hosts<'a>(planner: &Planner<'a>, hosts: &'a [Host]) -> Result<Vec<HostPlan<'a>>, Report> {
     let decided: Vec<_> = hosts
         .iter()
-        .map(|host| planner.change(host).map_err(|reason| Failure::Failed(printable(&reason))))
+        .map(|host| planner.plan_host(host).map_err(|reason| Failure::Failed(printable(&reason))))
         .collect();
     let refusals = failures(hosts.iter().map(|host| &host.server), &decided);
     if !refusals.is_empty() {
@@ -232,7 +232,7 @@ fn choose_mode(action: Action, rollout: &Rollout<'_>, current: &Cluster) -> Resu
     let (mode, refusal) = if action != Action::Start && rollout.hosts.iter().any(Host::is_running) {
         (LaunchMode::Rolling, refusal_to_roll(current))
     } else {
-        (LaunchMode::Together, refusal_to_start(rollout.members, rollout.hosts, rollout.skipped.is_empty()))
+        (LaunchMode::Together, refusal_to_start(rollout))
     };
     refusal.map_or(Ok(mode), |refusal| Err(unchanged(vec![refusal])))
 }
@@ -247,7 +247,7 @@ fn describe_launch(change: &HostPlan<'_>, mode: LaunchMode) -> String {
 }
 
 fn show_kept_programs(hosts: &[Host], programs: &[Program]) {
-    let mut installed = hosts.iter().filter_map(|host| host.found.checksum.as_ref());
+    let mut installed = hosts.iter().filter_map(|host| host.installed.checksum.as_ref());
     if installed.any(|sum| programs.iter().all(|program| program.checksum != *sum)) {
         print("Hosts keep their program, which is not this one. zkfast ensemble upgrade replaces it.\n");
     }
@@ -261,20 +261,20 @@ fn survey_hosts(
 ) -> Vec<Result<Host, Failure>> {
     let installations = in_parallel(servers, |server| (server, survey::installation(transport, server)));
     let sibling = installations.iter().flat_map(|(_, found)| found).find(|found| found.config.is_some());
-    in_parallel(&installations, |(server, found)| {
-        let found = found.clone()?;
-        let config = found.config.clone().filter(|config| config.get("dataDir").is_some());
-        let config = config.unwrap_or_else(|| plan::base_config(arguments, server, &found, sibling));
-        let data = survey::data(transport, server, &found, &config)?;
-        Ok(Host { server: (*server).clone(), state: survey::state(transport, server)?, found, data })
+    in_parallel(&installations, |(server, installed)| {
+        let installed = installed.clone()?;
+        let config = installed.config.clone().filter(|config| config.get("dataDir").is_some());
+        let config = config.unwrap_or_else(|| plan::base_config(arguments, server, &installed, sibling));
+        let data = survey::data(transport, server, &installed, &config)?;
+        Ok(Host { server: (*server).clone(), state: survey::state(transport, server)?, installed, data })
     })
 }
 
 /// Refuses a start unless the servers with data are a quorum, or the ensemble is new. Servers without data
 /// could elect one another, and replace the existing ensemble with an empty one.
-fn refusal_to_start(members: &Ensemble, hosts: &[Host], reaches_all: bool) -> Option<String> {
+fn refusal_to_start(&Rollout { members, hosts, skipped, .. }: &Rollout<'_>) -> Option<String> {
     let has_data = |id| hosts.iter().any(|host| host.server.id == id && host.data.exists);
-    let is_new = reaches_all && !hosts.iter().any(|host| host.data.exists);
+    let is_new = skipped.is_empty() && !hosts.iter().any(|host| host.data.exists);
     if is_new || cluster::failure_tolerance(members, has_data).is_some() {
         return None;
     }
@@ -299,8 +299,9 @@ fn refusal_to_roll(current: &Cluster) -> Option<String> {
 }
 
 fn show_plan<'a>(rows: impl Iterator<Item = (&'a Host, impl Into<String>)>) {
-    let rows: Vec<_> =
-        rows.map(|(host, steps)| [host.server.to_string(), host.found.dir.clone(), steps.into()]).collect();
+    let rows: Vec<_> = rows
+        .map(|(host, steps)| [host.server.to_string(), host.installed.dir.clone(), steps.into()])
+        .collect();
     print(&format!("Plan\n{}", table::render("  ", &rows)));
 }
 

@@ -21,7 +21,7 @@ const FLAG_SCRIPTS: [&str; 2] = ["java.env", "zookeeper-env.sh"];
 #[derive(Clone, Debug)]
 pub(super) struct Host {
     pub(super) server: Server,
-    pub(super) found: Installed,
+    pub(super) installed: Installed,
     pub(super) data: Data,
     pub(super) state: State,
 }
@@ -37,18 +37,18 @@ impl Host {
     }
 
     fn config_path(&self) -> String {
-        format!("{}/conf/zoo.cfg", self.found.dir)
+        format!("{}/conf/zoo.cfg", self.installed.dir)
     }
 
     /// Refuses a directory that seems to have been moved or copied.
     fn check_data_dir(&self) -> Result<(), String> {
-        if self.data.has_unused_data_dir && self.found.config.is_some() {
+        if self.data.has_unused_data_dir && self.installed.config.is_some() {
             return Err(format!(
                 "{} has dataDir={}, but there is also {}/data. If this directory was moved or copied, \
                  correct dataDir. Otherwise move the unused directory away",
                 self.config_path(),
                 self.data.dir,
-                self.found.dir
+                self.installed.dir
             ));
         }
         Ok(())
@@ -79,10 +79,10 @@ pub(super) struct HostPlan<'a> {
 impl HostPlan<'_> {
     /// The steps, as the printed plan names them.
     pub(super) fn steps(&self) -> Vec<&'static str> {
-        let Host { found, data, .. } = self.host;
+        let Host { installed, data, .. } = self.host;
         let steps = [
-            (self.program.is_some(), found.checksum.is_some(), "copy the program", "replace the program"),
-            (self.writes_config, found.config.is_some(), "write zoo.cfg", "change zoo.cfg"),
+            (self.program.is_some(), installed.checksum.is_some(), "copy the program", "replace the program"),
+            (self.writes_config, installed.config.is_some(), "write zoo.cfg", "change zoo.cfg"),
             (self.writes_id, data.my_id.is_some(), "write myid", "replace myid"),
         ];
         let needed = steps.into_iter().filter(|(is_needed, ..)| *is_needed);
@@ -96,27 +96,26 @@ impl HostPlan<'_> {
 pub(super) fn base_config(
     arguments: &EnsembleArguments,
     server: &Server,
-    found: &Installed,
+    installed: &Installed,
     sibling: Option<&Installed>,
 ) -> ConfigText {
-    let own_data = format!("{}/data", found.dir);
-    let mut config =
-        match (&found.config, sibling.and_then(|sibling| Some((sibling.config.clone()?, &sibling.dir)))) {
-            (Some(own), _) => own.clone(),
-            (None, Some((mut copy, its_dir))) => {
-                if server.ssh.is_none() || copy.get("dataDir") == Some(format!("{its_dir}/data")) {
-                    copy.set("dataDir", &own_data);
-                }
-                if server.ssh.is_none() {
-                    copy.set(
-                        "admin.serverPort",
-                        &zoo_cfg::ports_of(server, arguments.ports).admin.to_string(),
-                    );
-                }
-                copy
+    let own_data = format!("{}/data", installed.dir);
+    let mut config = match (
+        &installed.config,
+        sibling.and_then(|sibling| Some((sibling.config.clone()?, &sibling.dir))),
+    ) {
+        (Some(own), _) => own.clone(),
+        (None, Some((mut copy, its_dir))) => {
+            if server.ssh.is_none() || copy.get("dataDir") == Some(format!("{its_dir}/data")) {
+                copy.set("dataDir", &own_data);
             }
-            (None, None) => zoo_cfg::template(server, arguments.ports),
-        };
+            if server.ssh.is_none() {
+                copy.set("admin.serverPort", &zoo_cfg::ports_of(server, arguments.ports).admin.to_string());
+            }
+            copy
+        }
+        (None, None) => zoo_cfg::template(server, arguments.ports),
+    };
     for key in &arguments.unset {
         config.unset(key);
     }
@@ -151,29 +150,29 @@ impl<'a> Planner<'a> {
     /// The membership to use. An installed one wins if it has the servers of the host list, because it also
     /// has their ports, roles and weights.
     pub(super) fn members(&self) -> &Ensemble {
-        let found = self.hosts.iter().map(|host| &host.data.members);
-        config_text::newest(found.filter(|members| self.is_listed(members))).unwrap_or(&self.listed)
+        let all = self.hosts.iter().map(|host| &host.data.members);
+        config_text::newest(all.filter(|members| self.is_listed(members))).unwrap_or(&self.listed)
     }
 
     /// Whether `members` are exactly the servers of the host list.
     fn is_listed(&self, members: &Ensemble) -> bool {
-        let is_same = |(found, listed): (&Member, &Member)| {
+        let is_same = |(line, listed): (&Member, &Member)| {
             let wanted = &listed.addresses[0];
-            let has_address = found.addresses.iter().any(|address| {
+            let has_address = line.addresses.iter().any(|address| {
                 let has_ports = (address.quorum_port, address.election_port)
                     == (wanted.quorum_port, wanted.election_port);
                 (address.host.eq_ignore_ascii_case(&wanted.host) || is_any(&address.host))
                     && (has_ports || self.arguments.ports.is_none())
             });
             // A host without a role in the list keeps its installed role.
-            found.id == listed.id && has_address && (found.observer || !listed.observer)
+            line.id == listed.id && has_address && (line.observer || !listed.observer)
         };
         members.members.len() == self.listed.members.len()
             && members.members.iter().zip(&self.listed.members).all(is_same)
     }
 
     /// The changes for `host`. The error explains why the host must not be changed, and what to do.
-    pub(super) fn change(&self, host: &'a Host) -> Result<HostPlan<'a>, String> {
+    pub(super) fn plan_host(&self, host: &'a Host) -> Result<HostPlan<'a>, String> {
         host.check_data_dir()?;
         self.check_list_is_current(host)?;
         let config = self.wanted_config(host)?;
@@ -182,7 +181,7 @@ impl<'a> Planner<'a> {
         let program = self.program_to_copy(host)?;
         self.check_flag_files(host)?;
         self.check_protections(host, &config)?;
-        let is_config_private = self.hosts.iter().any(|other| other.found.is_config_private);
+        let is_config_private = self.hosts.iter().any(|other| other.installed.is_config_private);
 
         let writes_id = id_step != FileStep::Keep;
         let writes_config = config_step != FileStep::Keep;
@@ -198,19 +197,21 @@ impl<'a> Planner<'a> {
     /// Refuses to set up a server without the Java flags of the others. They are not copied unasked, because
     /// they may name keys and paths that belong to one host.
     fn check_flag_files(&self, host: &Host) -> Result<(), String> {
-        if host.found.config.is_some() && host.is_in_use() {
+        if host.installed.config.is_some() && host.is_in_use() {
             return Ok(());
         }
-        let is_missing =
-            |name: &&String| FLAG_SCRIPTS.contains(&name.as_str()) && !host.found.flag_files.contains(name);
-        let found = self
+        let is_missing = |name: &&String| {
+            FLAG_SCRIPTS.contains(&name.as_str()) && !host.installed.flag_files.contains(name)
+        };
+        let donor = self
             .hosts
             .iter()
-            .find_map(|other| Some((other, other.found.flag_files.iter().find(is_missing)?)));
-        let Some((other, name)) = found else { return Ok(()) };
-        let [source, target] = [other, host].map(|host| shell_word(&format!("{}/conf", host.found.dir)));
+            .find_map(|other| Some((other, other.installed.flag_files.iter().find(is_missing)?)));
+        let Some((other, name)) = donor else { return Ok(()) };
+        let [source, target] = [other, host].map(|host| shell_word(&format!("{}/conf", host.installed.dir)));
         // One last line, because a login shell may print a greeting.
-        let pack = format!("tar -C {source} -chf - -- {} | base64 -w 0", other.found.flag_files.join(" "));
+        let pack =
+            format!("tar -C {source} -chf - -- {} | base64 -w 0", other.installed.flag_files.join(" "));
         let unpack =
             format!("mkdir -p {target} && tail -n 1 | base64 -d | tar -C {target} --skip-old-files -xpf -");
         Err(format!(
@@ -225,7 +226,7 @@ impl<'a> Planner<'a> {
 
     /// Refuses to start a server without a protection that another server has from its Java flags.
     fn check_protections(&self, host: &Host, config: &ConfigText) -> Result<(), String> {
-        let has_flag = |host: &Host, key: &str| host.found.true_flags.iter().any(|flag| flag == key);
+        let has_flag = |host: &Host, key: &str| host.installed.enabled_flags.iter().any(|flag| flag == key);
         let has_line = |key| config.get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let missing = protecting_switches()
             .filter(|key| !host.is_running() && !has_flag(host, key) && !has_line(key))
@@ -234,7 +235,7 @@ impl<'a> Planner<'a> {
             Err(format!(
                 "it would start without -Dzookeeper.{key}=true, which protects {}. Add that server's flags to \
                  {}/conf/java.env, and repeat this command",
-                other.server, host.found.dir
+                other.server, host.installed.dir
             ))
         })
     }
@@ -263,19 +264,19 @@ impl<'a> Planner<'a> {
 
     /// The zoo.cfg that `host` should have. Refuses to change the members of a server in use.
     fn wanted_config(&self, host: &Host) -> Result<ConfigText, String> {
-        let Host { server, found, data, .. } = host;
-        let sibling = self.hosts.iter().map(|host| &host.found).find(|found| found.config.is_some());
-        let mut config = base_config(self.arguments, server, found, sibling);
-        let installed = &data.members;
+        let Host { server, installed, data, .. } = host;
+        let sibling = self.hosts.iter().map(|host| &host.installed).find(|other| other.config.is_some());
+        let mut config = base_config(self.arguments, server, installed, sibling);
+        let current = &data.members;
         // A server that was down during a reconfiguration gets the new members from the others.
         let has_missed_change =
-            data.exists && !installed.members.is_empty() && installed.version < self.members().version;
-        if self.is_listed(installed) || self.is_listed(&config.members()) || has_missed_change {
+            data.exists && !current.members.is_empty() && current.version < self.members().version;
+        if self.is_listed(current) || self.is_listed(&config.members()) || has_missed_change {
             return Ok(config);
         }
-        if found.config.is_some() && host.is_in_use() {
+        if installed.config.is_some() && host.is_in_use() {
             let lines: Vec<_> =
-                installed.members.iter().map(|member| format!("server.{}={member}", member.id)).collect();
+                current.members.iter().map(|member| format!("server.{}={member}", member.id)).collect();
             return Err(format!(
                 "{} has other members or ports than were asked for ({}), and the server is in use. List the \
                  hosts as they are there, or choose another --dir. This command does not change the members \
@@ -315,7 +316,7 @@ impl<'a> Planner<'a> {
     }
 
     fn config_step(&self, host: &Host, wanted: &ConfigText) -> Result<FileStep, String> {
-        let Some(old) = &host.found.config else { return Ok(FileStep::Create) };
+        let Some(old) = &host.installed.config else { return Ok(FileStep::Create) };
         if old == wanted {
             return Ok(FileStep::Keep);
         }
@@ -340,12 +341,12 @@ impl<'a> Planner<'a> {
 
     /// Only a remote host gets a program, and only an upgrade replaces one.
     fn program_to_copy(&self, host: &Host) -> Result<Option<&'a Program>, String> {
-        let installed = host.found.checksum.as_ref();
-        let keeps_program = installed.is_some() && self.arguments.action != Action::Upgrade;
+        let checksum = host.installed.checksum.as_ref();
+        let keeps_program = checksum.is_some() && self.arguments.action != Action::Upgrade;
         if host.server.ssh.is_none() || keeps_program {
             return Ok(None);
         }
-        let program = program::choose(self.programs, &host.found.system)?;
-        Ok((installed != Some(&program.checksum)).then_some(program))
+        let program = program::choose(self.programs, &host.installed.system)?;
+        Ok((checksum != Some(&program.checksum)).then_some(program))
     }
 }

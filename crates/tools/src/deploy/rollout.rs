@@ -87,7 +87,7 @@ impl Rollout<'_> {
         let cluster = Cluster { ensemble: self.members.clone(), members, reasons: Default::default() };
         // With leaderServes=no, the leader replies like a server without a quorum.
         let hides_leader = |host: &Host| {
-            let before = host.found.config.as_ref().and_then(|config| config.get("leaderServes"));
+            let before = host.installed.config.as_ref().and_then(|config| config.get("leaderServes"));
             [before, self.setting(&host.server, "leaderServes")].contains(&Some("no".to_owned()))
         };
         if self.hosts.iter().any(hides_leader) { cluster.with_silent_leader() } else { cluster }
@@ -98,7 +98,7 @@ impl Rollout<'_> {
         let changed =
             self.changes.iter().find(|change| change.host.server == *server).map(|change| &change.config);
         changed
-            .or_else(|| self.hosts.iter().find(|host| host.server == *server)?.found.config.as_ref())?
+            .or_else(|| self.hosts.iter().find(|host| host.server == *server)?.installed.config.as_ref())?
             .get(key)
     }
 
@@ -299,7 +299,8 @@ impl Rollout<'_> {
     /// may still be loading its data.
     pub(super) fn stop(&self) -> Result<(), Report> {
         let is_installed = |host: &&Host| {
-            host.found.config.is_some() && (host.server.ssh.is_none() || host.found.checksum.is_some())
+            host.installed.config.is_some()
+                && (host.server.ssh.is_none() || host.installed.checksum.is_some())
         };
         self.on_each(&self.hosts.iter().filter(is_installed).collect::<Vec<_>>(), steps::stop)
     }

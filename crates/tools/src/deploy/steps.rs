@@ -90,7 +90,7 @@ fn job<'a>(script: &'a str, host: &Host) -> ShellJob<'a> {
     let options = if host.server.ssh.is_none() { "--overprovisioned --cores 2" } else { "" };
     ShellJob { must_finish: true, ..ShellJob::new(script) }
         .with("data", &host.data.dir)
-        .with("had_dir", if host.found.has_dir { "yes" } else { "no" })
+        .with("had_dir", if host.installed.has_dir { "yes" } else { "no" })
         .with("options", options)
 }
 

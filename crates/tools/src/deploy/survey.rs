@@ -76,7 +76,7 @@ pub(super) struct Installed {
     /// The names of `java.env` and `zookeeper-env.sh` in `conf`, and of the files there that those two name.
     pub(super) flag_files: Vec<String>,
     /// The keys that those two files set to `true`.
-    pub(super) true_flags: Vec<String>,
+    pub(super) enabled_flags: Vec<String>,
 }
 
 /// The contents of a host's data directories.
@@ -115,7 +115,7 @@ pub(super) fn installation(transport: &Transport, server: &Server) -> Result<Ins
         config: (has_config == "yes").then(|| ConfigText(config.to_vec())),
         is_config_private: group_read == "-",
         flag_files: flag_files.split_whitespace().map(str::to_owned).collect(),
-        true_flags: flags.split_whitespace().filter_map(key).collect(),
+        enabled_flags: flags.split_whitespace().filter_map(key).collect(),
     })
 }
 
@@ -123,15 +123,17 @@ pub(super) fn installation(transport: &Transport, server: &Server) -> Result<Ins
 pub(super) fn data(
     transport: &Transport,
     server: &Server,
-    found: &Installed,
+    installed: &Installed,
     config: &ConfigText,
 ) -> Result<Data, Failure> {
     // Servers are started in their directory.
     let path = |key: &str| {
-        config.get(key).map(|path| if path.starts_with('/') { path } else { format!("{}/{path}", found.dir) })
+        config
+            .get(key)
+            .map(|path| if path.starts_with('/') { path } else { format!("{}/{path}", installed.dir) })
     };
-    let dir = path("dataDir").unwrap_or_else(|| format!("{}/data", found.dir));
-    let dynamic = path("dynamicConfigFile").filter(|_| found.config.is_some());
+    let dir = path("dataDir").unwrap_or_else(|| format!("{}/data", installed.dir));
+    let dynamic = path("dynamicConfigFile").filter(|_| installed.config.is_some());
     let job = ShellJob::new(DATA)
         .with("data", &dir)
         .with("logs", path("dataLogDir").unwrap_or_else(|| dir.clone()))
@@ -140,7 +142,7 @@ pub(super) fn data(
     let ([my_id, has_data, has_unused_data_dir], lines) = split(&reply)?;
     let members = match &dynamic {
         Some(path) => ConfigText(lines.to_vec()).dynamic_members(path),
-        None => found.config.as_ref().map(ConfigText::members).unwrap_or_default(),
+        None => installed.config.as_ref().map(ConfigText::members).unwrap_or_default(),
     };
     Ok(Data {
         dir,

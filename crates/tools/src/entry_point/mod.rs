@@ -7,7 +7,6 @@ mod root_acl;
 
 use account::ServerAccount;
 use std::{
-    convert::Infallible,
     env,
     ffi::OsString,
     fs::{self, Permissions},
@@ -26,35 +25,23 @@ use zkfast_storage::private;
 /// The first argument with which `docker-entrypoint.sh` calls the program.
 const ARGUMENT: &str = "--entry-point";
 
+/// The exit code if the files or the user cannot be set up.
+const SETUP_FAILED: u8 = 2;
 /// The kernel's limit on a chain of symbolic links.
 const LINKS_MAX: usize = 40;
 
 /// The mode of a file without secrets, which the tools read under any user.
 const PUBLIC_MODE: u32 = 0o666;
 
-/// Why the command did not run.
-struct EntryFailure {
-    message: String,
-    exit_code: u8,
-}
-
-impl From<String> for EntryFailure {
-    fn from(message: String) -> Self {
-        Self { message, exit_code: 2 }
-    }
-}
-
 /// Acts as the entry point if the program's arguments ask for that.
 pub fn run_if_called() -> Option<ExitCode> {
     let mut words = env::args_os().skip(1);
     let outcome = match words.next()?.to_str()? {
-        ARGUMENT => enter(&words.collect::<Vec<_>>()).map(drop),
-        root_acl::ARGUMENT => translate().and_then(|found| Ok(root_acl::restrict(&found, warn)?)),
+        ARGUMENT => enter(&words.collect::<Vec<_>>()),
+        root_acl::ARGUMENT => translate().and_then(|found| root_acl::restrict(&found, warn)).map(|()| 0),
         _ => return None,
     };
-    let Err(EntryFailure { message, exit_code }) = outcome else { return Some(ExitCode::SUCCESS) };
-    print(&message);
-    Some(ExitCode::from(exit_code))
+    Some(ExitCode::from(outcome.inspect_err(|message| print(message)).unwrap_or(SETUP_FAILED)))
 }
 
 fn print(text: &str) {
@@ -65,15 +52,16 @@ fn warn(text: &str) {
     print(&format!("warning: {text}"));
 }
 
-fn translate() -> Result<Translation, EntryFailure> {
+fn translate() -> Result<Translation, String> {
     let process = Environment::of_process();
     let file = process.path("ZOO_CONF_DIR").unwrap_or_default().join("zoo.cfg");
     let translation = container::translate(&process.with_files_beside(&file));
-    Ok(translation.ok_or("ZOO_CONF_DIR and ZOO_DATA_DIR must not be empty.".to_owned())?)
+    translation.ok_or("ZOO_CONF_DIR and ZOO_DATA_DIR must not be empty.".to_owned())
 }
 
-/// Prepares the files, and replaces this process with the command in `words`.
-fn enter(words: &[OsString]) -> Result<Infallible, EntryFailure> {
+/// Prepares the files, and replaces this process with the command in `words`. If that command cannot
+/// be executed, returns a shell's exit code.
+fn enter(words: &[OsString]) -> Result<u8, String> {
     let translation = translate()?;
     // Scripts call the entry point without a command to have the files written.
     let program = words.first().map_or(Path::new("true"), Path::new);
@@ -86,7 +74,7 @@ fn enter(words: &[OsString]) -> Result<Infallible, EntryFailure> {
     remarks.warnings.iter().for_each(|text| warn(text));
     if let Some((last, others)) = remarks.refusals.split_last() {
         others.iter().for_each(|text| print(text));
-        return Err(last.clone().into());
+        return Err(last.clone());
     }
 
     let directories = &translation.directories;
@@ -114,9 +102,8 @@ fn enter(words: &[OsString]) -> Result<Infallible, EntryFailure> {
     write_if_missing(&directories.data.join("myid"), &format!("{}\n", translation.server_id), PUBLIC_MODE)?;
 
     let error = Command::new(program).args(words.iter().skip(1)).envs(variables(&translation)).exec();
-    // The exit codes of a shell.
-    let exit_code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
-    Err(EntryFailure { message: format!("cannot run {}: {error}", program.display()), exit_code })
+    print(&format!("cannot run {}: {error}", program.display()));
+    Ok(if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 })
 }
 
 /// The variables that the command gets in addition to the container's.

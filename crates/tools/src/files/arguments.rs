@@ -34,7 +34,7 @@ pub(super) struct SubtreeOption {
 }
 
 impl SubtreeOption {
-    pub(super) fn holds(&self, path: &str) -> bool {
+    pub(super) fn includes(&self, path: &str) -> bool {
         self.path == "/" || zkfast_client::path::relative(&self.path, path).is_some()
     }
 }
@@ -60,11 +60,12 @@ pub(crate) struct RangeOptions {
 impl RangeOptions {
     /// A check against backward clock jumps, for each end of the range that is a time.
     pub(super) fn crossings(&self) -> Vec<TimeCrossings> {
-        let ends = [self.since.and_then(TimeCrossings::before), self.until.and_then(TimeCrossings::after)];
+        let ends =
+            [self.since.and_then(TimeCrossings::just_before), self.until.and_then(TimeCrossings::just_after)];
         ends.into_iter().flatten().collect()
     }
 
-    pub(super) fn holds(&self, &TxnHeader { zxid, time_ms, .. }: &TxnHeader) -> bool {
+    pub(super) fn includes(&self, &TxnHeader { zxid, time_ms, .. }: &TxnHeader) -> bool {
         self.since.is_none_or(|since| since.compare(zxid, time_ms).is_le())
             && self.until.is_none_or(|until| until.compare(zxid, time_ms).is_ge())
     }

@@ -1,7 +1,7 @@
 //! Builds the tree of one *span* of a backup, for `restore` and `verify`. A span is a snapshot and the
 //! transactions that follow it without a gap.
 
-use super::{output::Printer, point::HistoryPoint, tree_config};
+use super::{lenient_tree_config, output::Printer, point::HistoryPoint};
 use crate::error::ToolError;
 use bytes::Bytes;
 use std::path::Path;
@@ -38,7 +38,8 @@ pub(crate) fn load(
             return Ok(None);
         }
     }
-    let loaded = SnapshotFile::of_bytes(snapshot).and_then(|file| file.load(tree_config(), span.base.zxid));
+    let loaded =
+        SnapshotFile::of_bytes(snapshot).and_then(|file| file.load(lenient_tree_config(), span.base.zxid));
     let (mut tree, mut time_ms) = (loaded.map_err(ToolError::at(path))?, span.base.time_ms);
     let rules = ReadRules { is_durable: true, access: FileAccess::Shared { tree_bytes_max: bytes_max } };
     let mut checked_offset = reader.offset();

@@ -102,7 +102,7 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
     for part in &parts {
         let span = log::read(&part.input, source, None, &mut printer, |_, (header, txn, _)| {
             for list in extended.iter_mut().chain([&mut changes]) {
-                list.add(&header, &txn, arguments.range.holds(&header));
+                list.add(&header, &txn, arguments.range.includes(&header));
             }
             Ok(())
         })?;

@@ -35,7 +35,7 @@ pub(crate) fn dump(arguments: &LogDumpArguments) -> Result<ExitCode, ToolError> 
     let path = &*arguments.source;
     let mut printer = Printer::streaming(arguments.format);
     let span = read(&ToolInput::of(path, None)?, path, None, &mut printer, |printer, decoded| {
-        if arguments.range.holds(&decoded.0) { print_record(printer, arguments, decoded) } else { Ok(()) }
+        if arguments.range.includes(&decoded.0) { print_record(printer, arguments, decoded) } else { Ok(()) }
     })?;
     // An empty result must not suggest that nothing ever happened.
     if arguments.subtree.path != "/" || arguments.range.since.or(arguments.range.until).is_some() {
@@ -73,7 +73,7 @@ pub(super) fn read(
         // A single log file is not checked for a gap before its first record.
         ToolInput::File(FileKind::Log) => (vec![log_scan::alone(path)], Zxid(i64::MAX)),
         ToolInput::Directories(dirs) => {
-            let (snapshots, logs) = place::files(dirs)?;
+            let (snapshots, logs) = place::snapshots_and_logs(dirs)?;
             let Some(oldest) = logs.first() else {
                 let directory = dirs.logs.display();
                 return Err(ToolError::Usage(format!(
@@ -84,12 +84,12 @@ pub(super) fn read(
             let base = snapshots.last().map_or(oldest.zxid, |newest| newest.zxid);
             (logs, base)
         }
-        other => return Err(other.refuse(path, "a log")),
+        other => return Err(other.wrong_kind(path, "a log")),
     };
     let logs = &logs[after.map_or(0, |after| first_log_after(&logs, after))..];
-    printer.stage("reading", Some(place::bytes(logs)));
+    printer.stage("reading", Some(place::total_bytes(logs)));
     let options = after.map_or(ScanOptions::thorough(base), ScanOptions::after);
-    log_scan::scan(logs, options, &printer.on_read(), |event| match event {
+    log_scan::scan(logs, options, &printer.progress_callback(), |event| match event {
         LogEvent::Record(record, path) => decode(printer, record, path),
         LogEvent::Finding(finding) => printer.report(&finding),
     })?;
@@ -137,7 +137,7 @@ fn print_record(
     arguments: &LogDumpArguments,
     (header, txn, digest): DecodedRecord<'_>,
 ) -> Result<(), ToolError> {
-    if arguments.subtree.path != "/" && !touches(&txn, &|path| arguments.subtree.holds(path)) {
+    if arguments.subtree.path != "/" && !touches(&txn, &|path| arguments.subtree.includes(path)) {
         return Ok(());
     }
     let time = time_text(header.time_ms);
@@ -299,7 +299,7 @@ pub(crate) fn repair(arguments: &LogRepairArguments) -> Result<ExitCode, ToolErr
     let path = &*arguments.log;
     match ToolInput::of(path, None)? {
         ToolInput::File(FileKind::Log) => {}
-        other => return Err(other.refuse(path, "one log")),
+        other => return Err(other.wrong_kind(path, "one log")),
     }
     let directory = std::fs::canonicalize(path).map_err(ToolError::at(path))?.with_file_name("");
     await_vacancy([&*directory]).map_err(|error| ToolError::Failed(error.to_string()))?;
@@ -307,7 +307,7 @@ pub(crate) fn repair(arguments: &LogRepairArguments) -> Result<ExitCode, ToolErr
     let _lock = lock.transpose().map_err(|error| ToolError::Failed(error.to_string()))?;
     let mut printer = Printer::new(arguments.format);
     printer.stage("reading", Some(place::file_bytes(path)));
-    let survey = LogSurvey::of(path, &printer.on_read()).map_err(ToolError::at(path))?;
+    let survey = LogSurvey::of(path, &printer.progress_callback()).map_err(ToolError::at(path))?;
     let name = path.display();
     if !survey.is_log() {
         return Err(ToolError::Failed(format!(
@@ -385,8 +385,8 @@ fn loss_text(lost: &LostStretch) -> String {
 fn newest_snapshot(data_dir: Option<&Path>, log_dir: &Path, printer: &Printer) -> Result<Zxid, ToolError> {
     let directory = data_dir.unwrap_or(log_dir);
     let snapshots = match ToolInput::of(directory, None)? {
-        ToolInput::Directories(dirs) => place::files(&dirs)?.0,
-        other => return Err(other.refuse(directory, "a data directory")),
+        ToolInput::Directories(dirs) => place::snapshots_and_logs(&dirs)?.0,
+        other => return Err(other.wrong_kind(directory, "a data directory")),
     };
     if snapshots.is_empty() && data_dir.is_none() {
         return Err(ToolError::Usage(format!(

@@ -20,10 +20,10 @@ use zkfast_tree::TreeConfig;
 
 /// Exit code of `verify` and the dumps where there are warnings and no damage, and of a backup or a restore
 /// that has only a part of the data.
-pub(crate) const WARNINGS: u8 = 3;
+pub(crate) const EXIT_CODE_WARNINGS: u8 = 3;
 
 /// A tree configuration that can load the files of any server.
-pub(crate) fn tree_config() -> TreeConfig {
+pub(crate) fn lenient_tree_config() -> TreeConfig {
     TreeConfig {
         hash_seed: fastrand::u64(..),
         extended_types: true,

@@ -1,6 +1,6 @@
 //! What the tools print: results on standard output, as text or JSON; warnings and a progress bar on standard error.
 
-use super::WARNINGS;
+use super::EXIT_CODE_WARNINGS;
 use crate::{
     error::ToolError,
     text::{format::FormatOption, json::compact},
@@ -90,7 +90,7 @@ impl Printer {
     }
 
     /// A callback that moves the bar by a number of bytes.
-    pub(crate) fn on_read(&self) -> impl Fn(u64) + use<> {
+    pub(crate) fn progress_callback(&self) -> impl Fn(u64) + use<> {
         let bar = self.bar.clone();
         move |bytes| bar.inc(bytes)
     }
@@ -159,7 +159,7 @@ impl Printer {
         self.flush()?;
         Ok(match (self.has_damage, self.has_warnings) {
             (true, _) => ExitCode::FAILURE,
-            (false, true) => ExitCode::from(WARNINGS),
+            (false, true) => ExitCode::from(EXIT_CODE_WARNINGS),
             (false, false) => ExitCode::SUCCESS,
         })
     }

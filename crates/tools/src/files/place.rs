@@ -68,7 +68,7 @@ impl ToolInput {
     }
 
     /// The error for an input of the wrong kind; the tool expects `wanted`.
-    pub(crate) fn refuse(&self, path: &Path, wanted: &str) -> ToolError {
+    pub(crate) fn wrong_kind(&self, path: &Path, wanted: &str) -> ToolError {
         let (kind, fix) = match self {
             Self::Directories(_) => {
                 ("names a data directory", "zkfast verify names the files that are damaged")
@@ -137,18 +137,18 @@ pub(crate) fn check_without_snapshot(dirs: &DataDirs, source: &Path) -> Result<(
 }
 
 /// The snapshots and the logs, oldest first.
-pub(crate) fn files(dirs: &DataDirs) -> Result<(Vec<NamedFile>, Vec<NamedFile>), ToolError> {
+pub(crate) fn snapshots_and_logs(dirs: &DataDirs) -> Result<(Vec<NamedFile>, Vec<NamedFile>), ToolError> {
     let snapshots = dirs.snapshots().map_err(ToolError::at(&dirs.snapshots))?;
     Ok((snapshots, dirs.logs().map_err(ToolError::at(&dirs.logs))?))
 }
 
 /// Whether there is no log, although the server must have written some. Several snapshots show that, because
 /// a new or restored directory has only one.
-pub(crate) fn has_outlived_logs(dirs: &DataDirs) -> bool {
-    files(dirs).is_ok_and(|(snapshots, logs)| snapshots.len() > 1 && logs.is_empty())
+pub(crate) fn lacks_all_logs(dirs: &DataDirs) -> bool {
+    snapshots_and_logs(dirs).is_ok_and(|(snapshots, logs)| snapshots.len() > 1 && logs.is_empty())
 }
 
-pub(crate) fn bytes<'a>(files: impl IntoIterator<Item = &'a NamedFile>) -> u64 {
+pub(crate) fn total_bytes<'a>(files: impl IntoIterator<Item = &'a NamedFile>) -> u64 {
     files.into_iter().map(|file| file_bytes(&file.path)).sum()
 }
 

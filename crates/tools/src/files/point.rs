@@ -43,6 +43,7 @@ pub(crate) struct TimeCrossings {
     early_until_ms: i64,
     /// The zxid and the time of the latest transaction.
     last: Option<(Zxid, i64)>,
+    /// A transaction before the boundary has followed one after it.
     has_gone_back: bool,
     /// A line for each of the first forward crossings, and for the last one.
     crossings: Vec<String>,
@@ -52,14 +53,14 @@ impl TimeCrossings {
     const LINES_MAX: usize = 10;
 
     /// For the boundary just after `point`. `None` for a zxid, which is never ambiguous.
-    pub(crate) fn after(point: HistoryPoint) -> Option<Self> {
+    pub(crate) fn just_after(point: HistoryPoint) -> Option<Self> {
         let HistoryPoint::Time(early_until_ms) = point else { return None };
         Some(Self { point, early_until_ms, last: None, has_gone_back: false, crossings: Vec::new() })
     }
 
-    /// As [`Self::after`], for the boundary just before `point`.
-    pub(super) fn before(point: HistoryPoint) -> Option<Self> {
-        Self::after(point).map(|after| Self { early_until_ms: after.early_until_ms - 1, ..after })
+    /// As [`Self::just_after`], for the boundary just before `point`.
+    pub(super) fn just_before(point: HistoryPoint) -> Option<Self> {
+        Self::just_after(point).map(|after| Self { early_until_ms: after.early_until_ms - 1, ..after })
     }
 
     /// Call this for each transaction, in zxid order. A repeated transaction is ignored.
@@ -69,7 +70,10 @@ impl TimeCrossings {
         }
         let is_late = time_ms > self.early_until_ms;
         let previous = match self.last.replace((zxid, time_ms)) {
-            Some((_, last_ms)) if last_ms > self.early_until_ms => return self.has_gone_back |= !is_late,
+            Some((_, last_ms)) if last_ms > self.early_until_ms => {
+                self.has_gone_back |= !is_late;
+                return;
+            }
             _ if !is_late => return,
             Some((last, last_ms)) => format!("{last} ({}) is followed by", time_text(last_ms)),
             None => "the first transaction is".to_owned(),
@@ -79,7 +83,7 @@ impl TimeCrossings {
     }
 
     /// Fails if the times have gone back across the point.
-    pub(crate) fn require_one(&self, source: &Path) -> Result<(), ToolError> {
+    pub(crate) fn require_unambiguous(&self, source: &Path) -> Result<(), ToolError> {
         if !self.has_gone_back {
             return Ok(());
         }

@@ -36,7 +36,7 @@ pub(crate) type PastState = Option<Rc<PastNode>>;
 pub(crate) type FollowedNodes<T> = HashMap<String, (PastState, T)>;
 
 /// The mode with which a znode of this `ephemeralOwner` is created again. `None` for an ephemeral node.
-pub(crate) fn mode_of(owner: Owner) -> Option<CreateMode> {
+pub(crate) fn restorable_mode(owner: Owner) -> Option<CreateMode> {
     match owner {
         Owner::Nobody => Some(CreateMode::Persistent),
         Owner::Container => Some(CreateMode::Container),
@@ -86,8 +86,8 @@ impl<'a> HistoryPart<'a> {
         };
         let mut parts = Vec::new();
         for part in dirs.superseded().into_iter().map(|(_, folders)| folders).chain([dirs]) {
-            if part.logs.exists() && !place::files(&part)?.1.is_empty() {
-                let oldest = place::files(&part)?.0.first().map(|oldest| oldest.zxid);
+            if part.logs.exists() && !place::snapshots_and_logs(&part)?.1.is_empty() {
+                let oldest = place::snapshots_and_logs(&part)?.0.first().map(|oldest| oldest.zxid);
                 parts.push(Self { source, input: ToolInput::Directories(part), oldest });
             }
         }
@@ -108,15 +108,15 @@ impl<'a> HistoryPart<'a> {
                 if let SnapshotEntry::Node(StoredNode { path, data, acl, stat }) = entry
                     && let Some((state, _)) = nodes.get_mut(path)
                 {
-                    let mode = mode_of(Owner::decode(stat.ephemeral_owner, true));
+                    let mode = restorable_mode(Owner::decode(stat.ephemeral_owner, true));
                     *state = Some(Rc::new(PastNode { data: data.map(Rc::from), acl, mode, stat }));
                 }
                 Ok(())
             })
         };
         if let ToolInput::Directories(dirs) = &self.input {
-            for file in place::files(dirs)?.0.iter().rev().filter(|file| file.zxid < first) {
-                printer.stage("reading a snapshot", Some(place::bytes([file])));
+            for file in place::snapshots_and_logs(dirs)?.0.iter().rev().filter(|file| file.zxid < first) {
+                printer.stage("reading a snapshot", Some(place::total_bytes([file])));
                 let plain = printer.open_snapshot(&file.path).map_err(InvalidSnapshot::Io);
                 match plain.and_then(|mut plain| scan(&mut plain)) {
                     Ok(facts) if facts.newest < first => return Ok(file.zxid),

@@ -37,7 +37,7 @@ fn locate(path: &Path, printer: &Printer) -> Result<PathBuf, ToolError> {
     match ToolInput::of(path, None)? {
         ToolInput::File(FileKind::Snapshot) => Ok(path.to_owned()),
         ToolInput::Directories(dirs) => {
-            let (mut snapshots, logs) = place::files(&dirs)?;
+            let (mut snapshots, logs) = place::snapshots_and_logs(&dirs)?;
             let newest = snapshots.pop().ok_or_else(|| {
                 ToolError::Usage(format!("there is no snapshot in {}", dirs.snapshots.display()))
             })?;
@@ -52,7 +52,7 @@ fn locate(path: &Path, printer: &Printer) -> Result<PathBuf, ToolError> {
             }
             Ok(newest.path)
         }
-        other => Err(other.refuse(path, "a snapshot")),
+        other => Err(other.wrong_kind(path, "a snapshot")),
     }
 }
 
@@ -138,7 +138,7 @@ pub(crate) fn dump(arguments: &SnapshotDumpArguments) -> Result<ExitCode, ToolEr
         SnapshotEntry::Session { session, timeout_ms } => {
             printer.line(format_args!("session {session} timeout {timeout_ms} ms"))
         }
-        SnapshotEntry::Node(node) if !arguments.subtree.holds(node.path) => Ok(()),
+        SnapshotEntry::Node(node) if !arguments.subtree.includes(node.path) => Ok(()),
         SnapshotEntry::Node(node) if printer.is_json => printer.json(&node_json(&node, arguments.data)),
         SnapshotEntry::Node(node) => printer.line(node_text(&node, arguments.data)),
     })?;
@@ -223,7 +223,7 @@ fn compare(arguments: &SnapshotDiffArguments) -> Result<ExitCode, ToolError> {
     let mut for_each_node = |path, visit: &mut dyn FnMut(StoredNode<'_>)| {
         scan(path, &mut printer, |_, entry| {
             match entry {
-                SnapshotEntry::Node(node) if arguments.subtree.holds(node.path) => visit(node),
+                SnapshotEntry::Node(node) if arguments.subtree.includes(node.path) => visit(node),
                 SnapshotEntry::Node(_) | SnapshotEntry::Session { .. } => {}
             }
             Ok(())
@@ -306,7 +306,7 @@ pub(crate) fn summary(arguments: &SnapshotSummaryArguments) -> Result<ExitCode, 
     let mut largest = LargestZnode { path: root.to_owned(), data_length: 0 };
     let facts = scan(&path, &mut printer, |_, entry| {
         let SnapshotEntry::Node(node) = entry else { return Ok(()) };
-        if !arguments.subtree.holds(node.path) {
+        if !arguments.subtree.includes(node.path) {
             return Ok(());
         }
         let data_bytes = node.data.map_or(0, <[u8]>::len);

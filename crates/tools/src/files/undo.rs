@@ -31,7 +31,7 @@ use zkfast_host::{
     text::escaped,
 };
 use zkfast_tree::acl::allowed;
-use zkfast_wire::{Perms, SessionId, Zxid};
+use zkfast_wire::{Acl, Perms, SessionId, Zxid};
 
 /// A member may apply a transaction before it has written it. The undo waits this long for the member's log.
 const LOG_WAIT: Duration = Duration::from_secs(2);
@@ -51,7 +51,7 @@ impl OverwrittenNodes {
     fn includes(&self, path: &str, node: &NodeInverse) -> bool {
         match self {
             Self::Named(paths) => paths.contains(path),
-            Self::All => !node.is_only_parent,
+            Self::All => !node.is_needed_only_as_parent,
         }
     }
 
@@ -66,29 +66,30 @@ impl OverwrittenNodes {
 #[derive(Default)]
 pub(crate) struct NodeInverse {
     /// The znode's state without the accident and with it, at the accident's last change of this znode.
-    pub(crate) before: PastState,
-    pub(crate) after: PastState,
-    /// The state to restore: `before`, with the later changes of other clients.
+    pub(crate) without_accident: PastState,
+    pub(crate) with_accident: PastState,
+    /// The state to restore: `without_accident`, with the later changes of other clients.
     pub(crate) target: PastState,
     /// The sequence counter (stored cversion) that the znode had when the accident deleted it.
     pub(crate) deleted_counter: u32,
     /// The highest such counter at any delete of the znode since the accident began, by any client.
-    pub(crate) any_deleted_counter: u32,
+    pub(crate) highest_deleted_counter: u32,
     /// The znode is recreated only if one of its children is. It is above the accident's root, or it is a
     /// container or TTL node that the server has deleted.
-    pub(crate) is_only_parent: bool,
+    pub(crate) is_needed_only_as_parent: bool,
     /// `target` discards a later change.
     pub(crate) is_overwritten: bool,
     /// The old data stays out of `target`, because it was protected and any client could read it now.
     pub(crate) is_withheld: bool,
     /// Before the accident, the ACL kept anonymous clients from reading the data.
     was_protected: bool,
+    /// The accident has changed this znode. If not, it is only an ancestor of such a znode.
     is_affected: bool,
 }
 
 /// Whether any client can read the data. ADMIN counts, because it allows a client to grant itself READ.
-fn is_public(node: &PastNode) -> bool {
-    allowed(&node.acl, Perms::READ.or(Perms::ADMIN), &[])
+pub(crate) fn is_public(acl: &[Acl<'_>]) -> bool {
+    allowed(acl, Perms::READ.or(Perms::ADMIN), &[])
 }
 
 /// The sequence counter that a change has deleted, or 0.
@@ -111,9 +112,9 @@ impl NodeInverse {
     fn add_accident_change(&mut self, [old, new]: [&PastState; 2]) {
         if !std::mem::replace(&mut self.is_affected, true) {
             self.target.clone_from(old);
-            self.was_protected = old.as_ref().is_some_and(|old| !is_public(old));
+            self.was_protected = old.as_ref().is_some_and(|old| !is_public(&old.acl));
         }
-        (self.before, self.after) = (self.target.clone(), new.clone());
+        (self.without_accident, self.with_accident) = (self.target.clone(), new.clone());
         self.deleted_counter = self.deleted_counter.max(lost_counter([old, new]));
     }
 
@@ -129,13 +130,14 @@ impl NodeInverse {
         };
     }
 
-    /// Sets the final target. With `overrides`, later changes are discarded, except in an ephemeral node.
-    fn conclude(&mut self, now: &PastState, overrides: bool) {
-        if overrides && now.as_ref().is_none_or(|now| now.mode.is_some()) {
+    /// Sets the final target. With `overwrites`, later changes are discarded, except in an ephemeral node.
+    fn conclude(&mut self, now: &PastState, overwrites: bool) {
+        if overwrites && now.as_ref().is_none_or(|now| now.mode.is_some()) {
             let content =
                 |state: &PastState| state.as_ref().map(|node| (node.data.clone(), node.acl.clone()));
             let kept = content(&self.target);
-            self.target = match (&self.before, &self.after, now) {
+            // Reset only the fields that the accident has changed. The others keep their current values.
+            self.target = match (&self.without_accident, &self.with_accident, now) {
                 (None, None, _) => now.clone(),
                 (Some(before), Some(after), Some(now)) => Some(Rc::new(PastNode {
                     data: if before.data == after.data { now } else { before }.data.clone(),
@@ -146,8 +148,9 @@ impl NodeInverse {
             };
             self.is_overwritten = kept != content(&self.target);
         }
-        let reveals =
-            |target: &PastNode| is_public(target) && now.as_ref().is_none_or(|now| now.data != target.data);
+        let reveals = |target: &PastNode| {
+            is_public(&target.acl) && now.as_ref().is_none_or(|now| now.data != target.data)
+        };
         self.is_withheld = self.was_protected && self.target.as_deref().is_some_and(reveals);
         if self.is_withheld || !self.is_affected {
             self.target.clone_from(now);
@@ -234,14 +237,14 @@ pub(crate) fn zxids_within(
         log::read(&part.input, source, None, printer, |_, (header, txn, _)| {
             oldest.get_or_insert(header.zxid);
             crossings.iter_mut().for_each(|crossings| crossings.add(header.zxid, header.time_ms));
-            if range.holds(&header) && LoggedChange::all(&header, &txn).iter().any(is_own) {
+            if range.includes(&header) && LoggedChange::all(&header, &txn).iter().any(is_own) {
                 first.get_or_insert(header.zxid);
                 last = header.zxid;
             }
             Ok(())
         })?;
     }
-    crossings.iter().try_for_each(|crossings| crossings.require_one(source))?;
+    crossings.iter().try_for_each(|crossings| crossings.require_unambiguous(source))?;
     if let (Some(HistoryPoint::Zxid(since)), Some(oldest)) = (range.since, oldest)
         && since < oldest
     {
@@ -295,14 +298,14 @@ fn trace(
     nodes: &mut FollowedNodes<NodeInverse>,
     part: &HistoryPart<'_>,
     later: &[HistoryPart<'_>],
-    live: Zxid,
+    live_zxid: Zxid,
     printer: &mut Printer,
 ) -> Result<Zxid, ToolError> {
     let first = *accident.zxids.start();
     let mut has_gap = false;
     let mut visit = |change: &LoggedChange<'_>, states: [&PastState; 2], node: &mut NodeInverse| {
         if change.header.zxid >= first {
-            node.any_deleted_counter = node.any_deleted_counter.max(lost_counter(states));
+            node.highest_deleted_counter = node.highest_deleted_counter.max(lost_counter(states));
         }
         let origin = origin(accident, change, states[1]);
         match origin {
@@ -310,14 +313,14 @@ fn trace(
             ChangeOrigin::Accident => has_gap |= follows_gap(change, states),
             ChangeOrigin::LostParent => {}
         }
-        node.is_only_parent = origin == ChangeOrigin::LostParent;
+        node.is_needed_only_as_parent = origin == ChangeOrigin::LostParent;
         node.add_accident_change(states);
     };
     let base = part.load(nodes, first, printer)?;
     let mut end = part.follow(nodes, base, printer, &mut visit)?;
     let may_grow = later.is_empty() && matches!(part.input, ToolInput::Directories(_));
     let began = Instant::now();
-    while may_grow && end < live && !printer.has_damage && began.elapsed() < LOG_WAIT {
+    while may_grow && end < live_zxid && !printer.has_damage && began.elapsed() < LOG_WAIT {
         thread::sleep(LOG_POLL_INTERVAL);
         end = part.follow(nodes, end, printer, &mut visit)?;
     }
@@ -331,12 +334,12 @@ fn trace(
     Ok(end)
 }
 
-/// Computes the target state of each znode of `accident`. `live` is the running server's last zxid.
+/// Computes the target state of each znode of `accident`. `live_zxid` is the running server's last zxid.
 pub(crate) fn invert(
     mut accident: Accident<'_>,
     source: &Path,
     log_dir: Option<&Path>,
-    live: Zxid,
+    live_zxid: Zxid,
     overwrites: &OverwrittenNodes,
 ) -> Result<AccidentInverse, ToolError> {
     let (first, name) = (*accident.zxids.start(), source.display());
@@ -347,8 +350,8 @@ pub(crate) fn invert(
         index.ok_or_else(|| failed(source, &format!("has no snapshot and logs from before {first}")))?;
     let mut inverse = survey(&mut accident, &parts[index], printer)?;
     printer.note(format_args!("reading the history of {} nodes in {name}", inverse.nodes.len()));
-    let end = trace(&accident, &mut inverse.nodes, &parts[index], &parts[index + 1..], live, printer)?;
-    if end < live {
+    let end = trace(&accident, &mut inverse.nodes, &parts[index], &parts[index + 1..], live_zxid, printer)?;
+    if end < live_zxid {
         printer.note(format_args!(
             "warning: {name} lacks transactions after {end}. A node that they created and deleted again \
              is restored too"

@@ -6,10 +6,10 @@
 use super::{
     arguments::VerifyArguments,
     backup_span::{self, span_text},
+    lenient_tree_config,
     log::{gap, undecodable},
     output::{JsonFields, Printer, put, severity},
     place::{self, ToolInput},
-    tree_config,
 };
 use crate::{error::ToolError, text::json::AsText};
 use serde::Serialize;
@@ -108,11 +108,11 @@ impl Verifier {
         // Read the committed zxid before the logs, so that they reach it.
         let committed = proven::read(&dirs.snapshots);
         self.printer.stage("recovering", None);
-        let mut start = forecast_of(dirs, server);
-        let (snapshots, logs) = place::files(dirs)?;
+        let mut forecast = forecast_of(dirs, server);
+        let (snapshots, logs) = place::snapshots_and_logs(dirs)?;
         self.findings = misnamed::find(dirs).map_err(ToolError::at(&dirs.snapshots))?;
         self.findings.extend(lost_log(dirs));
-        if snapshots.is_empty() && logs.is_empty() && self.findings.is_empty() && !start.has_fault() {
+        if snapshots.is_empty() && logs.is_empty() && self.findings.is_empty() && !forecast.has_fault() {
             return Err(ToolError::Usage(format!(
                 "there is neither a snapshot nor a log in {}",
                 dirs.snapshots.display()
@@ -130,12 +130,14 @@ impl Verifier {
             let message = "is damaged or unreadable, so a lost end of the log would go unnoticed";
             self.findings.push(Finding::warning(&dirs.snapshots.join(proven::NAME), message));
         }
-        self.printer.stage("verifying", Some(place::bytes(snapshots.iter().chain(&logs))));
+        self.printer.stage("verifying", Some(place::total_bytes(snapshots.iter().chain(&logs))));
         let valid: Vec<&NamedFile> =
             snapshots.iter().filter(|file| self.verify_snapshot(&file.path).is_some()).collect();
         self.lines.push(format!("snapshots: {} of {} are whole", valid.len(), snapshots.len()));
         put(&mut self.fields, "snapshots", snapshots.len());
-        let without_snapshot = if start.state.is_some() { Zxid::ZERO } else { Zxid(i64::MAX) };
+        // Without a snapshot, the logs must begin at zxid 0 if a tree was recovered. Otherwise their start is
+        // not checked.
+        let without_snapshot = if forecast.state.is_some() { Zxid::ZERO } else { Zxid(i64::MAX) };
         self.verify_logs(&logs, valid.last().map_or(without_snapshot, |newest| newest.zxid));
         if server.is_none() {
             self.findings.extend(unread_logs(dirs).into_iter().chain(earlier_fault(dirs)));
@@ -145,33 +147,33 @@ impl Verifier {
         } else if snapshots.is_empty() && server.is_none() {
             self.lines.push("If this is a dataLogDir, name the dataDir and --data-log-dir.".to_owned());
         }
-        for finding in std::mem::take(&mut start.findings) {
+        for finding in std::mem::take(&mut forecast.findings) {
             if self.findings.iter().all(|known| known.path != finding.path) {
                 self.findings.push(finding);
             }
         }
-        if let Some(RecoveredState { last, counts, .. }) = &start.state {
+        if let Some(RecoveredState { last, counts, .. }) = &forecast.state {
             self.findings.extend(missing_end(dirs, committed, *last));
             if let Some((znodes, sessions)) = counts {
                 self.report_state(*last, *znodes, *sessions);
             }
         }
-        let has_fault = start.has_fault() || !self.findings.is_empty();
-        self.report_start(&start, &dirs.snapshots, server);
+        let has_fault = forecast.has_fault() || !self.findings.is_empty();
+        self.report_start(&forecast, &dirs.snapshots, server);
         Ok(has_fault)
     }
 
     /// Reports whether a server starts on the data in `directory`.
-    fn report_start(&mut self, start: &StartForecast, directory: &Path, server: Option<&ServerSettings>) {
-        if let Some(refusal) = &start.refusal {
+    fn report_start(&mut self, forecast: &StartForecast, directory: &Path, server: Option<&ServerSettings>) {
+        if let Some(refusal) = &forecast.refusal {
             self.findings.push(Finding::damage(directory, refusal));
-            self.lines.extend(start.advice_while_running(directory).map(str::to_owned));
+            self.lines.extend(forecast.advice_while_running(directory).map(str::to_owned));
         }
-        if let Some(cause) = &start.recovering {
+        if let Some(cause) = &forecast.recovering {
             let message = format!("this member starts as recovering: {cause}");
             self.findings.push(Finding::warning(directory, message));
         }
-        if let Some(reason) = &start.unchecked {
+        if let Some(reason) = &forecast.unchecked {
             self.findings.push(Finding::warning(directory, reason));
         }
         if let Some(Err(error)) = server {
@@ -181,9 +183,9 @@ impl Verifier {
         let (outcome, remark) = match server {
             None => ("unknown", ". Name the server's zoo.cfg to check the data against its settings"),
             Some(Err(_)) => ("unknown", ""),
-            Some(Ok(_)) if start.refusal.is_some() => ("fails", ""),
-            Some(Ok(_)) if start.unchecked.is_some() => ("unknown", ""),
-            Some(Ok(_)) if start.recovering.is_some() => ("recovering", ""),
+            Some(Ok(_)) if forecast.refusal.is_some() => ("fails", ""),
+            Some(Ok(_)) if forecast.unchecked.is_some() => ("unknown", ""),
+            Some(Ok(_)) if forecast.recovering.is_some() => ("recovering", ""),
             Some(Ok(_)) => ("succeeds", ""),
         };
         self.lines.push(format!("start: {outcome}{remark}"));
@@ -198,8 +200,8 @@ impl Verifier {
             return self.findings.push(Finding::warning(path, forecast::too_large(bytes_max)));
         }
         let loaded = SnapshotFile::open_nameless(path).and_then(|file| match place::named_zxid(path) {
-            Some(zxid) => file.load(tree_config(), zxid),
-            None => file.load_nameless(tree_config()),
+            Some(zxid) => file.load(lenient_tree_config(), zxid),
+            None => file.load_nameless(lenient_tree_config()),
         });
         // A file with neither a zxid in its name nor a digest cannot be loaded, and has nothing to compare.
         if let Ok(mut tree) = loaded {
@@ -208,7 +210,9 @@ impl Verifier {
         }
     }
 
-    fn report_invalid(&mut self, path: &Path, reason: &InvalidSnapshot) {
+    fn verify_snapshot(&mut self, path: &Path) -> Option<SnapshotFacts> {
+        let checked = self.printer.check_snapshot(path);
+        let Err(reason) = &checked else { return checked.ok() };
         // It is no damage if a running server has purged the file, or is still writing it. Apache writes a
         // snapshot under its final name.
         let is_gone = matches!(reason, InvalidSnapshot::Io(error) if error.kind() == io::ErrorKind::NotFound);
@@ -216,24 +220,20 @@ impl Verifier {
         if !is_purged && !has_writer(path) {
             self.findings.push(Finding::damage(path, format!("not a whole snapshot: {reason}")));
         }
-    }
-
-    fn verify_snapshot(&mut self, path: &Path) -> Option<SnapshotFacts> {
-        self.printer.check_snapshot(path).inspect_err(|reason| self.report_invalid(path, reason)).ok()
+        None
     }
 
     /// Decodes every record. The logs must continue the snapshot at `base`.
     fn verify_logs(&mut self, logs: &[NamedFile], base: Zxid) {
         let (mut count, mut range) = (0_u64, None);
         let options = ScanOptions::thorough(base);
-        let Ok(_) = log_scan::scan::<Infallible>(logs, options, &self.printer.on_read(), |event| {
+        let Ok(_) = log_scan::scan::<Infallible>(logs, options, &self.printer.progress_callback(), |event| {
             let finding = match event {
                 LogEvent::Finding(finding) => Some(finding),
                 LogEvent::Record(record, path) => {
                     count += 1;
                     range = Some((range.map_or(record.zxid, |(first, _)| first), record.zxid));
-                    let fault = Txn::decode_record(record.transaction).err().map(|error| error.to_string());
-                    fault.map(|error| undecodable(path, record, error))
+                    Txn::decode_record(record.transaction).err().map(|error| undecodable(path, record, error))
                 }
             };
             self.findings.extend(finding);
@@ -324,12 +324,15 @@ impl Verifier {
 
 /// Predicts a start on `dirs`. If the server's settings recover no state, tries without them.
 fn forecast_of(dirs: &DataDirs, server: Option<&ServerSettings>) -> StartForecast {
-    let Some(Ok((cfg, used))) = server else { return StartForecast::of_files(dirs, &tree_config(), None) };
-    let mut start = StartForecast::of_server(cfg, used, &mut |_| {});
-    if start.state.is_none() {
-        start.state = StartForecast::of_files(dirs, &tree_config(), cfg.memory_limit.bytes()).state;
+    let Some(Ok((cfg, used))) = server else {
+        return StartForecast::of_files(dirs, &lenient_tree_config(), None);
+    };
+    let mut forecast = StartForecast::of_server(cfg, used, &mut |_| {});
+    if forecast.state.is_none() {
+        forecast.state =
+            StartForecast::of_files(dirs, &lenient_tree_config(), cfg.memory_limit.bytes()).state;
     }
-    start
+    forecast
 }
 
 /// The log that a standalone server would refuse to start without.
@@ -340,7 +343,7 @@ fn lost_log(dirs: &DataDirs) -> Option<Finding> {
 
 /// A warning if the server's logs seem to be in a directory that the user did not name.
 fn unread_logs(dirs: &DataDirs) -> Option<Finding> {
-    let is_elsewhere = needed_log::find_lost(dirs).is_some() || place::has_outlived_logs(dirs);
+    let is_elsewhere = needed_log::find_lost(dirs).is_some() || place::lacks_all_logs(dirs);
     (is_elsewhere && lost_log(dirs).is_none())
         .then(|| Finding::warning(&dirs.logs, "the server's logs are not here, and were not checked"))
 }

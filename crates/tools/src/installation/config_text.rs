@@ -2,7 +2,7 @@
 
 use zkfast_wire::Ensemble;
 
-use crate::secure::property;
+use crate::secure::escape_property;
 use zkfast_config::properties;
 use zkfast_text::encoding;
 
@@ -39,7 +39,7 @@ impl ConfigText {
     pub(crate) fn set(&mut self, key: &str, value: &str) {
         if self.get(key).unwrap_or_default() != value {
             self.remove(|other| other == key);
-            self.0.extend(format!("{key}={}\n", property(value)).bytes());
+            self.0.extend(format!("{key}={}\n", escape_property(value)).bytes());
         }
     }
 

@@ -52,10 +52,10 @@ pub struct Daemon {
     pub(crate) config: PathBuf,
     options: Vec<OsString>,
     pub(crate) data_dir: PathBuf,
-    log_dir: Option<PathBuf>,
-    may_create: bool,
+    data_log_dir: Option<PathBuf>,
+    may_create_data_dir: bool,
     pid_file: PathBuf,
-    output: PathBuf,
+    output_file: PathBuf,
 }
 
 impl Daemon {
@@ -64,7 +64,7 @@ impl Daemon {
         config: PathBuf,
         options: Vec<OsString>,
         data_dir: PathBuf,
-        log_dir: Option<PathBuf>,
+        data_log_dir: Option<PathBuf>,
         environment: &Environment,
     ) -> Self {
         let pid_file =
@@ -72,14 +72,14 @@ impl Daemon {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let user = environment.get("USER").unwrap_or_default();
         let name = format!("zookeeper-{}-server-{host}.out", user.to_string_lossy());
-        let output = environment.path("ZOO_LOG_DIR").unwrap_or_else(|| data_dir.clone()).join(name);
-        let may_create = environment.get("ZOO_DATADIR_AUTOCREATE_DISABLE").is_none();
-        Self { config, options, data_dir, log_dir, may_create, pid_file, output }
+        let output_file = environment.path("ZOO_LOG_DIR").unwrap_or_else(|| data_dir.clone()).join(name);
+        let may_create_data_dir = environment.get("ZOO_DATADIR_AUTOCREATE_DISABLE").is_none();
+        Self { config, options, data_dir, data_log_dir, may_create_data_dir, pid_file, output_file }
     }
 
     /// For `zkfast check`.
     pub(crate) fn facts(self) -> DaemonFacts {
-        DaemonFacts { running: self.running(), output: self.output, pid_file: self.pid_file }
+        DaemonFacts { running: self.running_pid(), output: self.output_file, pid_file: self.pid_file }
     }
 
     /// The command line of the background process, as a shell would read it.
@@ -87,7 +87,7 @@ impl Daemon {
         let command = self.command();
         let words = std::iter::once(command.get_program()).chain(command.get_args());
         let quoted: Vec<String> = words.map(|word| format!("\"{}\"", word.to_string_lossy())).collect();
-        format!("{} > \"{}\" 2>&1 < /dev/null", quoted.join(" "), self.output.display())
+        format!("{} > \"{}\" 2>&1 < /dev/null", quoted.join(" "), self.output_file.display())
     }
 
     fn command(&self) -> Command {
@@ -109,8 +109,8 @@ impl Daemon {
 
     /// Starts the server. Exit code 1 if it is running already, or exits before it has opened its ports.
     pub fn start(&self) -> ExitCode {
-        if !self.may_create {
-            let txnlog = self.log_dir.as_deref().map(|dir| ("txnlog", dir));
+        if !self.may_create_data_dir {
+            let txnlog = self.data_log_dir.as_deref().map(|dir| ("txnlog", dir));
             for (kind, dir) in [("data", self.data_dir.as_path())].into_iter().chain(txnlog) {
                 if !DataDirs::new(dir, None).snapshots.is_dir() {
                     let shown = dir.display();
@@ -123,7 +123,7 @@ impl Daemon {
         }
         // A broken standard output is no reason to leave a server half started.
         table::print("Starting zookeeper ... ");
-        if let Some(pid) = self.running() {
+        if let Some(pid) = self.running_pid() {
             println!("already running as process {pid}.");
             return ExitCode::FAILURE;
         }
@@ -136,7 +136,7 @@ impl Daemon {
                     .rev()
                     .find_map(|line| line.strip_prefix("zkfast: ").or(message(line, "ERROR")));
                 let reason = last.map_or_else(|| format!("the server ended with {status}"), str::to_owned);
-                eprintln!("zkfast: {reason} (from {})", self.output.display());
+                eprintln!("zkfast: {reason} (from {})", self.output_file.display());
                 ExitCode::FAILURE
             }
             Ok((outcome, logged)) => {
@@ -151,7 +151,7 @@ impl Daemon {
                 show_warnings(&logged);
                 eprintln!(
                     "Logging to {}",
-                    std::path::absolute(&self.output).as_ref().unwrap_or(&self.output).display()
+                    std::path::absolute(&self.output_file).as_ref().unwrap_or(&self.output_file).display()
                 );
                 ExitCode::SUCCESS
             }
@@ -166,18 +166,18 @@ impl Daemon {
     /// Spawns the server and waits for it. Returns the result, and what the server has logged meanwhile.
     fn spawn(&self) -> io::Result<(Outcome, String)> {
         // The PID file and the output are usually in `dataDir`, so Apache must not be using it.
-        lock::await_vacancy(DataDirs::new(&self.data_dir, self.log_dir.as_deref()).distinct())
+        lock::await_vacancy(DataDirs::new(&self.data_dir, self.data_log_dir.as_deref()).distinct())
             .map_err(io::Error::other)?;
         let named = |path: &Path, error: io::Error| {
             io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
         };
-        for path in [&self.pid_file, &self.output] {
+        for path in [&self.pid_file, &self.output_file] {
             let dir = path.parent().unwrap_or(Path::new("."));
             fs::create_dir_all(dir).map_err(|error| named(dir, error))?;
         }
-        let output = self.open_output().map_err(|error| named(&self.output, error))?;
+        let output = self.open_output().map_err(|error| named(&self.output_file, error))?;
         let logged_before = output.metadata()?.len();
-        let first = File::open(&self.output);
+        let first = File::open(&self.output_file);
         let mut child = self
             .command()
             .arg("--detached")
@@ -206,16 +206,16 @@ impl Daemon {
     }
 
     fn open_output(&self) -> io::Result<File> {
-        if fs::metadata(&self.output).is_ok_and(|facts| facts.len() > OUTPUT_BYTES_MAX) {
-            fs::rename(&self.output, self.output.with_added_extension("1"))?;
+        if fs::metadata(&self.output_file).is_ok_and(|facts| facts.len() > OUTPUT_BYTES_MAX) {
+            fs::rename(&self.output_file, self.output_file.with_added_extension("1"))?;
         }
-        zkfast_storage::private::append(&self.output)
+        zkfast_storage::private::append(&self.output_file)
     }
 
     /// The output after `offset` in the file `first`, and in the next file if the log was rotated meanwhile.
     fn logged_since(&self, first: &File, offset: u64) -> io::Result<String> {
         let mut logged = read_end(first, offset)?;
-        if let Ok(current) = File::open(&self.output)
+        if let Ok(current) = File::open(&self.output_file)
             && current.metadata()?.ino() != first.metadata()?.ino()
         {
             logged += &read_end(&current, 0)?;
@@ -232,7 +232,7 @@ impl Daemon {
     /// Stops and starts the server. A server in the foreground is left running, with exit code 1: its replacement would run outside
     /// its supervisor, perhaps as another user.
     pub(crate) fn restart(&self) -> ExitCode {
-        if let Some(pid) = self.running().filter(|pid| self.is_in_foreground(*pid)) {
+        if let Some(pid) = self.running_pid().filter(|pid| self.is_in_foreground(*pid)) {
             eprintln!("zkfast: nothing was restarted: {}", supervisor::advice(pid, "restart"));
             return ExitCode::FAILURE;
         }
@@ -243,7 +243,7 @@ impl Daemon {
     /// Stops the server and waits for its end. Always exit code 0, as scripts expect of `zkServer.sh stop`.
     pub fn stop(&self) -> ExitCode {
         table::print("Stopping zookeeper ... ");
-        match (self.running(), fs::read_to_string(&self.pid_file)) {
+        match (self.running_pid(), fs::read_to_string(&self.pid_file)) {
             // A server in the foreground is left to its supervisor.
             (Some(pid), _) if !self.is_in_foreground(pid) => {
                 if let Err(error) = terminate(pid) {
@@ -278,9 +278,9 @@ impl Daemon {
 
     /// The PID of the server for this configuration. After a restart of the machine or container, the PID in the file may belong
     /// to an unrelated process.
-    pub(crate) fn running(&self) -> Option<i32> {
+    pub(crate) fn running_pid(&self) -> Option<i32> {
         let text = fs::read_to_string(&self.pid_file).unwrap_or_default();
-        let locked = DataDirs::new(&self.data_dir, self.log_dir.as_deref()).snapshots;
+        let locked = DataDirs::new(&self.data_dir, self.data_log_dir.as_deref()).snapshots;
         let candidates = [text.trim().parse().ok(), lock::last_holder(&locked)];
         candidates
             .into_iter()
@@ -438,15 +438,15 @@ mod tests {
         let own = i32::try_from(std::process::id()).expect("a pid");
         for number in [own, 1, 0, -1, i32::MAX] {
             fs::write(&daemon.pid_file, number.to_string()).expect("a pid file");
-            assert_eq!(daemon.running(), None, "{number}");
+            assert_eq!(daemon.running_pid(), None, "{number}");
         }
         // The directory lock takes precedence over the PID file.
         let locked = dir.path().join("version-2");
         fs::create_dir(&locked).expect("a directory");
         let lock = lock::DirectoryLock::take(&locked).expect("a lock");
-        assert_eq!(daemon.running(), Some(own));
+        assert_eq!(daemon.running_pid(), Some(own));
         drop(lock);
-        assert_eq!(daemon.running(), None);
+        assert_eq!(daemon.running_pid(), None);
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub(crate) fn run(arguments: &InitializeArguments) -> Result<ExitCode, StartErro
     // has no PID here.
     let daemon =
         Daemon::new(config.clone(), Vec::new(), data_dir.to_owned(), None, &scripts::environment(&config));
-    if let Some(pid) = daemon.running() {
+    if let Some(pid) = daemon.running_pid() {
         return Err(in_use(format!("the server runs as process {pid}")));
     }
     refuse_occupied(&dirs)?;

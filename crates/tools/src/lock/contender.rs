@@ -6,7 +6,7 @@
 
 use super::{
     arguments::LockArguments,
-    deadline::{Tenure, TouchLog, now},
+    deadline::{SessionDeadline, TouchLog, now},
     outcome::report,
     processes::SignalInbox,
     queue::{self, QueuePosition},
@@ -63,7 +63,7 @@ pub(super) struct HeldLock {
     pub(super) node: String,
     /// The znode's czxid. Its sequence number would restart when the parent is deleted.
     pub(super) token: Zxid,
-    pub(super) tenure: Tenure,
+    pub(super) deadline: SessionDeadline,
 }
 
 /// A message to the guard.
@@ -111,15 +111,16 @@ struct LockContender<'a> {
     link: &'a GuardLink,
     client: Client,
     is_logged_in: bool,
+    /// The requests that have renewed the session. They determine the earliest time at which it can expire.
     touches: TouchLog,
     /// The time of the handshake of the connection that `touches` describes. It identifies that connection.
-    connection: Option<Instant>,
+    handshake_at: Option<Instant>,
 }
 
 impl<'a> LockContender<'a> {
     fn new(request: &'a LockRequest, link: &'a GuardLink) -> Self {
         let client = request.settings.client(request.servers.clone());
-        Self { request, link, client, is_logged_in: false, touches: TouchLog::new(), connection: None }
+        Self { request, link, client, is_logged_in: false, touches: TouchLog::new(), handshake_at: None }
     }
 
     /// `None` if the guard no longer wants the lock.
@@ -131,13 +132,13 @@ impl<'a> LockContender<'a> {
         let mut has_warned = false;
         while !self.link.is_released() {
             let outcome = self.try_acquire();
-            if self.connection.is_some() {
+            if self.handshake_at.is_some() {
                 retry_limit = timeout;
             }
             let waited = began.elapsed();
             match outcome {
                 Ok(LockNews::Busy) if waited < timeout => self.await_event(timeout - waited),
-                Ok(LockNews::Held(lock)) if !lock.tenure.is_fresh() => {
+                Ok(LockNews::Held(lock)) if !lock.deadline.leaves_time_to_start() => {
                     if waited >= timeout {
                         let cause = "the servers reply too slowly. Raise --session-timeout";
                         return Some(LockNews::Failed(cause.to_owned()));
@@ -219,8 +220,8 @@ impl<'a> LockContender<'a> {
                     }
                     let node = path::child(parent, name);
                     let token = self.client.get(&node, true)?.1.czxid;
-                    let tenure = self.confirm(&node)?;
-                    return Ok(LockNews::Held(HeldLock { node, token, tenure }));
+                    let deadline = self.confirm(&node)?;
+                    return Ok(LockNews::Held(HeldLock { node, token, deadline }));
                 }
                 QueuePosition::Unordered => return Ok(counter_overflow()),
             }
@@ -273,11 +274,11 @@ impl<'a> LockContender<'a> {
 
     /// Confirms the lock in each round, until the guard releases it or it is lost.
     fn hold(&mut self, lock: &HeldLock) {
-        let mut outcome = Ok(lock.tenure);
+        let mut outcome = Ok(lock.deadline);
         let cause = loop {
             match outcome {
-                Ok(tenure) => {
-                    self.link.send(LockNews::Held(HeldLock { tenure, ..lock.clone() }));
+                Ok(deadline) => {
+                    self.link.send(LockNews::Held(HeldLock { deadline, ..lock.clone() }));
                     self.await_event(Duration::MAX);
                 }
                 Err(ClientError::Refused(ErrorCode::NO_NODE)) => break format!("{} was deleted", lock.node),
@@ -297,9 +298,9 @@ impl<'a> LockContender<'a> {
     }
 
     /// Confirms the lock by committing a multi that changes nothing and fires no watch.
-    fn confirm(&mut self, node: &str) -> Result<Tenure, ClientError> {
+    fn confirm(&mut self, node: &str) -> Result<SessionDeadline, ClientError> {
         self.round(|client| Ok(client.multi(MultiWrite::new().check(node, -1))?))?;
-        Ok(self.touches.committed())
+        Ok(self.touches.record_commit())
     }
 
     /// Sends a `sync` and then `request`, on one connection.
@@ -311,10 +312,10 @@ impl<'a> LockContender<'a> {
         let sent_at = now();
         self.client.sync(&self.request.path)?;
         let reply = request(&mut self.client)?;
-        if self.connection != Some(self.client.handshake_at()) {
+        if self.handshake_at != Some(self.client.handshake_at()) {
             return Err(ClientError::NotConnected);
         }
-        self.touches.answered(sent_at..now());
+        self.touches.record_round(sent_at..now());
         Ok(reply)
     }
 
@@ -322,11 +323,11 @@ impl<'a> LockContender<'a> {
         let (began_at, began) = (now(), Instant::now());
         self.client.wait_connected(Duration::ZERO)?;
         let handshake = self.client.handshake_at();
-        if self.connection.replace(handshake) != Some(handshake) {
+        if self.handshake_at.replace(handshake) != Some(handshake) {
             let timeout = Duration::from_millis(self.client.granted().timeout_ms.unsigned_abs().into());
             // A handshake from before this call proves nothing: the machine may have been suspended since.
             let sent_at = handshake.checked_duration_since(began).map(|delay| began_at + delay);
-            self.touches.connected(sent_at.unwrap_or_default(), timeout);
+            self.touches.record_handshake(sent_at.unwrap_or_default(), timeout);
             // These timeouts leave time to skip two unresponsive servers before the command must end.
             self.client.set_timeouts(timeout / 8, timeout / 6);
         }
@@ -356,7 +357,7 @@ impl<'a> LockContender<'a> {
 
     /// Deletes the session's znodes. It retries through a leader change, until the guard exits.
     fn close(&mut self) {
-        while self.connection.is_some() && !self.client.state().has_ended() {
+        while self.handshake_at.is_some() && !self.client.state().has_ended() {
             if self.client.call(Request::CloseSession).is_err() {
                 // No event announces a new leader.
                 std::thread::sleep(RETRY_PAUSE);

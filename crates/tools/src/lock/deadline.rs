@@ -25,14 +25,14 @@ pub(super) fn now() -> Duration {
 
 /// A guarantee that the session lives at least for `timeout` after `touched_at`, which is a time of [`now`].
 #[derive(Clone, Copy)]
-pub(super) struct Tenure {
+pub(super) struct SessionDeadline {
     touched_at: Duration,
     timeout: Duration,
 }
 
-impl Tenure {
+impl SessionDeadline {
     /// Whether enough time is left to start a command.
-    pub(super) fn is_fresh(self) -> bool {
+    pub(super) fn leaves_time_to_start(self) -> bool {
         now() < self.touched_at + self.timeout / 2
     }
 
@@ -72,14 +72,14 @@ impl TouchLog {
     }
 
     /// Forgets the unproven touches, which the previous server may never report.
-    pub(super) fn connected(&mut self, handshake_at: Duration, timeout: Duration) {
+    pub(super) fn record_handshake(&mut self, handshake_at: Duration, timeout: Duration) {
         self.timeout = self.timeout.min(timeout);
         self.reported = handshake_at;
         self.rounds.clear();
     }
 
     /// Records a round, from its first request to its last reply.
-    pub(super) fn answered(&mut self, round: Range<Duration>) {
+    pub(super) fn record_round(&mut self, round: Range<Duration>) {
         while let Some(old) = self.rounds.pop_front_if(|old| old.end + self.timeout / 4 <= round.start) {
             self.reported = old.start;
         }
@@ -87,9 +87,9 @@ impl TouchLog {
     }
 
     /// Call this when the last round has ended with a committed write.
-    pub(super) fn committed(&mut self) -> Tenure {
+    pub(super) fn record_commit(&mut self) -> SessionDeadline {
         self.proven = self.proven.max(self.reported);
-        Tenure { touched_at: self.proven, timeout: self.timeout }
+        SessionDeadline { touched_at: self.proven, timeout: self.timeout }
     }
 }
 
@@ -104,23 +104,23 @@ mod tests {
     #[test]
     fn commit_proves_only_touches_that_a_follower_has_reported() {
         let mut log = TouchLog::new();
-        log.connected(at(100), at(40));
+        log.record_handshake(at(100), at(40));
         // The late reply at 130 proves no more than a prompt one.
         for (sent, answered, proven) in [(101, 102, 100), (107, 108, 100), (112, 130, 101), (140, 141, 112)] {
-            log.answered(at(sent)..at(answered));
-            assert_eq!(log.committed().kill_at(), at(proven + 36), "the round from {sent}");
+            log.record_round(at(sent)..at(answered));
+            assert_eq!(log.record_commit().kill_at(), at(proven + 36), "the round from {sent}");
         }
     }
 
     #[test]
     fn reconnect_discards_unproven_touches_and_keeps_the_shorter_timeout() {
         let mut log = TouchLog::new();
-        log.connected(at(100), at(40));
-        log.committed();
-        log.answered(at(101)..at(102));
-        log.answered(at(115)..at(116));
-        log.connected(Duration::ZERO, at(80));
-        log.answered(at(130)..at(131));
-        assert_eq!(log.committed().kill_at(), at(136));
+        log.record_handshake(at(100), at(40));
+        log.record_commit();
+        log.record_round(at(101)..at(102));
+        log.record_round(at(115)..at(116));
+        log.record_handshake(Duration::ZERO, at(80));
+        log.record_round(at(130)..at(131));
+        assert_eq!(log.record_commit().kill_at(), at(136));
     }
 }

@@ -28,13 +28,6 @@ pub(super) struct Descendants {
     rule: Option<DaemonRule>,
 }
 
-/// How many processes a signal has reached, and how many belong to another user.
-#[derive(Default)]
-pub(super) struct SignalCounts {
-    pub(super) signalled: usize,
-    pub(super) denied: usize,
-}
-
 /// Both lists have parents before their children.
 #[derive(Default)]
 struct Survey {
@@ -44,7 +37,7 @@ struct Survey {
 
 impl Descendants {
     /// Makes this process the parent of all orphans below it.
-    pub(super) fn adopt() -> io::Result<Self> {
+    pub(super) fn adopt_orphans() -> io::Result<Self> {
         let own_id = std::process::id().to_string();
         if !fs::read_link("/proc/self").is_ok_and(|link| link == Path::new(&own_id)) {
             return Err(io::Error::other("/proc is not mounted for this PID namespace"));
@@ -62,7 +55,7 @@ impl Descendants {
     }
 
     /// Records the command, and exempts its daemons from now on.
-    pub(super) fn follow(&mut self, command: Pid, rule: DaemonRule) {
+    pub(super) fn set_command(&mut self, command: Pid, rule: DaemonRule) {
         self.known.push(command);
         self.rule = Some(rule);
         if let Some(recent) = &mut self.recent {
@@ -71,7 +64,7 @@ impl Descendants {
     }
 
     /// Updates the recent PIDs, to keep the search for hidden processes short. Returns when to call again.
-    pub(super) fn track(&mut self) -> Duration {
+    pub(super) fn update_recent_pids(&mut self) -> Duration {
         let Some(recent) = &mut self.recent else { return Duration::MAX };
         recent.update();
         UPDATE_INTERVAL
@@ -97,18 +90,13 @@ impl Descendants {
     }
 
     /// Signals all but the daemons. Parents are first, so that a script does not continue with its next line.
-    pub(super) fn signal(&mut self, signal: Signal) -> SignalCounts {
+    /// Returns the result of each `kill`.
+    pub(super) fn signal(&mut self, signal: Signal) -> Vec<Result<(), Errno>> {
         let survey = self.survey();
         if let Some(rule) = self.rule.as_mut().filter(|_| signal == Signal::TERM || signal == Signal::KILL) {
             rule.freeze_daemons(&survey.daemons);
         }
-        let mut counts = SignalCounts::default();
-        for pid in survey.work {
-            let outcome = process::kill_process(pid, signal);
-            counts.signalled += usize::from(outcome.is_ok());
-            counts.denied += usize::from(outcome == Err(Errno::PERM));
-        }
-        counts
+        survey.work.into_iter().map(|pid| process::kill_process(pid, signal)).collect()
     }
 
     /// Lists the descendants. A child that exits meanwhile stays a zombie, so work cannot escape by forking.

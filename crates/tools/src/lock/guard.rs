@@ -7,11 +7,12 @@ use super::{
     arguments::LockArguments,
     contender::{self, GuardLink, HeldLock, LockNews, LockRequest},
     daemons::{DaemonRule, MarkerPipe},
-    deadline::{Tenure, now},
+    deadline::{SessionDeadline, now},
     descendants::Descendants,
     outcome::{self, FAILED, LOST, report},
     processes::{self, KILL_INTERVAL, SignalInbox},
 };
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal, setsid};
 use std::{
     ffi::CString,
@@ -32,20 +33,20 @@ const LEFTOVER_NOTICE: Duration = Duration::from_secs(5);
 /// How long closing the session may take. After that, the session is left to expire.
 const RELEASE_LIMIT: Duration = Duration::from_secs(5);
 
-/// Returns the exit code. `front` is the PID of the parent, the process that the user has started.
-pub(super) fn run(arguments: &LockArguments, request: LockRequest, front: i32) -> io::Result<u8> {
+/// Returns the exit code. `front_pid` is the PID of the parent, the process that the user has started.
+pub(super) fn run(arguments: &LockArguments, request: LockRequest, front_pid: i32) -> io::Result<u8> {
     rustix::thread::set_name(&CString::new(NAME)?)?;
     let marker = MarkerPipe::open()?;
-    let descendants = Descendants::adopt()?;
+    let descendants = Descendants::adopt_orphans()?;
     let inbox = SignalInbox::open()?;
     set_parent_process_death_signal(Some(Signal::CHILD))?;
     let (news_sender, news) = mpsc::channel();
     let (release, release_receiver) = mpsc::channel();
     let link = GuardLink { news: news_sender, release: release_receiver };
     thread::Builder::new().spawn(move || contender::run(&request, &link))?;
-    let mut guard = CommandGuard { arguments, front, descendants, inbox, news };
+    let mut guard = CommandGuard { arguments, front_pid, descendants, inbox, news };
     let code = match guard.await_lock() {
-        Ok(lock) => guard.start(&lock, marker).map(|command| guard.supervise(command, lock.tenure)),
+        Ok(lock) => guard.start(&lock, marker).map(|command| guard.supervise(command, lock.deadline)),
         Err(code) => Ok(code),
     };
     drop(release);
@@ -56,7 +57,7 @@ pub(super) fn run(arguments: &LockArguments, request: LockRequest, front: i32) -
 
 struct CommandGuard<'a> {
     arguments: &'a LockArguments,
-    front: i32,
+    front_pid: i32,
     descendants: Descendants,
     inbox: SignalInbox,
     news: Receiver<LockNews>,
@@ -66,9 +67,9 @@ impl CommandGuard<'_> {
     /// Waits until the lock is held. An error is the exit code.
     fn await_lock(&self) -> Result<HeldLock, u8> {
         let LockArguments { path, conflict_exit_code, .. } = self.arguments;
-        while processes::is_child_of(self.front) {
+        while processes::is_child_of(self.front_pid) {
             match self.news.try_iter().last() {
-                Some(LockNews::Held(lock)) if lock.tenure.is_fresh() => return Ok(lock),
+                Some(LockNews::Held(lock)) if lock.deadline.leaves_time_to_start() => return Ok(lock),
                 Some(LockNews::Held(_)) | None => {}
                 Some(LockNews::Busy) => {
                     if *conflict_exit_code != 0 {
@@ -82,7 +83,7 @@ impl CommandGuard<'_> {
                 }
             }
             if let Some(received) = self.inbox.wait(Duration::MAX).first() {
-                return Err(outcome::of_signal(received.signal.as_raw()));
+                return Err(outcome::code_of_signal(received.signal.as_raw()));
             }
         }
         Err(FAILED)
@@ -95,7 +96,7 @@ impl CommandGuard<'_> {
         command.env("ZKFAST_LOCK_TOKEN", lock.token.0.to_string());
         command.env("ZKFAST_LOCK_NODE", &lock.node);
         let command = Pid::from_child(&command.spawn()?);
-        self.descendants.follow(command, DaemonRule::new(marker, command));
+        self.descendants.set_command(command, DaemonRule::new(marker, command));
         // Leave the job, so that neither Ctrl-Z nor a SIGKILL of the job reaches the guard. This fails only
         // in the leader of a process group.
         let _ = setsid();
@@ -107,18 +108,18 @@ impl CommandGuard<'_> {
     }
 
     /// Returns the exit code once no process of the command is left, except for daemons.
-    fn supervise(&mut self, command: Pid, mut tenure: Tenure) -> u8 {
+    fn supervise(&mut self, command: Pid, mut deadline: SessionDeadline) -> u8 {
         let mut ending =
             CommandEnding { terminate_at: Duration::MAX, kill_at: Duration::MAX, ..Default::default() };
         let mut code = None;
         let mut loss = None;
-        let mut was_terminated = false;
+        let mut has_forwarded_sigterm = false;
         let mut notice_at = None;
         loop {
             let reaped = processes::reap(command);
             for news in self.news.try_iter() {
                 match news {
-                    LockNews::Held(lock) => tenure = lock.tenure,
+                    LockNews::Held(lock) => deadline = lock.deadline,
                     LockNews::Failed(cause) => {
                         // The next holder may already run, so there is no time for a cleanup.
                         loss.get_or_insert(cause);
@@ -127,18 +128,19 @@ impl CommandGuard<'_> {
                     LockNews::Busy => {}
                 }
             }
-            if now() >= tenure.terminate_at() {
+            if now() >= deadline.terminate_at() {
                 loss.get_or_insert_with(|| "the servers have not confirmed the session in time".to_owned());
-                ending.no_later_than(now(), tenure.kill_at());
+                ending.no_later_than(now(), deadline.kill_at());
             }
-            if !processes::is_child_of(self.front) {
+            // The front has died, so kill the command at once.
+            if !processes::is_child_of(self.front_pid) {
                 ending.no_later_than(now(), now());
             }
             if let Some(status) = reaped.status {
-                code.get_or_insert(outcome::of_status(status));
+                code.get_or_insert(outcome::code_of_status(status));
                 notice_at = Some(now() + LEFTOVER_NOTICE);
                 // A wrapper script dies of SIGTERM without passing it on.
-                if was_terminated {
+                if has_forwarded_sigterm {
                     self.descendants.signal(Signal::TERM);
                 }
             }
@@ -150,16 +152,16 @@ impl CommandGuard<'_> {
             }
             let mut wake_at = ending.send_due_signals(&mut self.descendants);
             if loss.is_none() {
-                wake_at = wake_at.min(tenure.terminate_at());
+                wake_at = wake_at.min(deadline.terminate_at());
             }
-            let pause = self.descendants.track().min(CLOCK_POLL);
+            let pause = self.descendants.update_recent_pids().min(CLOCK_POLL);
             for received in self.inbox.wait(wake_at.saturating_sub(now()).min(pause)) {
                 match code {
                     // Any other sender has signalled all processes of the service, and so the command.
-                    _ if received.sender != self.front => {}
+                    _ if received.sender != self.front_pid => {}
                     None => {
-                        if received.signal == Signal::TERM && !was_terminated {
-                            was_terminated = true;
+                        if received.signal == Signal::TERM && !has_forwarded_sigterm {
+                            has_forwarded_sigterm = true;
                             self.descendants.freeze_daemons();
                         }
                         let _ = kill_process(command, received.signal);
@@ -188,7 +190,7 @@ fn spawn_report(message: &'static str) {
 struct CommandEnding {
     terminate_at: Duration,
     kill_at: Duration,
-    has_terminated: bool,
+    has_sent_sigterm: bool,
     has_warned: bool,
 }
 
@@ -201,7 +203,7 @@ impl CommandEnding {
     /// Sends the signals whose time has come. Returns when to call again.
     fn send_due_signals(&mut self, descendants: &mut Descendants) -> Duration {
         if now() >= self.kill_at {
-            if descendants.signal(Signal::KILL).denied > 0 && !self.has_warned {
+            if descendants.signal(Signal::KILL).contains(&Err(Errno::PERM)) && !self.has_warned {
                 self.has_warned = true;
                 let warning = "cannot kill a process of the command, because it belongs to another user. \
                                End it yourself: it may be running without the lock.";
@@ -209,10 +211,10 @@ impl CommandEnding {
             }
             return now() + KILL_INTERVAL;
         }
-        if now() >= self.terminate_at && !self.has_terminated {
-            self.has_terminated = true;
+        if now() >= self.terminate_at && !self.has_sent_sigterm {
+            self.has_sent_sigterm = true;
             descendants.signal(Signal::TERM);
         }
-        if self.has_terminated { self.kill_at } else { self.terminate_at }
+        if self.has_sent_sigterm { self.kill_at } else { self.terminate_at }
     }
 }

@@ -55,7 +55,7 @@ pub(crate) fn run(arguments: &LockArguments) -> Result<ExitCode, StartError> {
 }
 
 fn run_front() -> io::Result<u8> {
-    let mut descendants = Descendants::adopt()?;
+    let mut descendants = Descendants::adopt_orphans()?;
     let mut words: Vec<_> = env::args_os().skip(1).collect();
     let options = words.iter().take_while(|word| *word != "--").count();
     words.insert(options, format!("--guard-of={}", process::id()).into());
@@ -64,7 +64,7 @@ fn run_front() -> io::Result<u8> {
     let mut witness = SignalWitness::start()?;
     let mut signals = Vec::new();
     let status = loop {
-        for received in inbox.wait(descendants.track()) {
+        for received in inbox.wait(descendants.update_recent_pids()) {
             if !signals.contains(&received.signal) {
                 signals.push(received.signal);
             }
@@ -81,7 +81,7 @@ fn run_front() -> io::Result<u8> {
     };
     drop(witness);
     if let Some(signal) = status.terminating_signal() {
-        while descendants.signal(Signal::KILL).signalled > 0 {
+        while descendants.signal(Signal::KILL).contains(&Ok(())) {
             inbox.wait(KILL_INTERVAL);
             processes::reap(guard);
         }
@@ -91,8 +91,9 @@ fn run_front() -> io::Result<u8> {
             guard::NAME
         )));
     }
-    let code = outcome::of_status(status);
-    if let Some(signal) = signals.into_iter().find(|signal| code == outcome::of_signal(signal.as_raw())) {
+    let code = outcome::code_of_status(status);
+    if let Some(signal) = signals.into_iter().find(|signal| code == outcome::code_of_signal(signal.as_raw()))
+    {
         // The command has died of a forwarded signal, so die of it too. Only then does a shell leave its loop
         // after Ctrl-C, and systemd count a stop as clean. A core dump of this process would be useless.
         set_dumpable_behavior(DumpableBehavior::NotDumpable)?;

@@ -9,13 +9,13 @@ pub(super) const FAILED: u8 = 125;
 pub(super) const CANNOT_RUN: u8 = 126;
 pub(super) const NOT_FOUND: u8 = 127;
 
-pub(super) fn of_signal(number: i32) -> u8 {
+pub(super) fn code_of_signal(number: i32) -> u8 {
     u8::try_from(128 + number).unwrap_or(FAILED)
 }
 
-pub(super) fn of_status(status: WaitStatus) -> u8 {
+pub(super) fn code_of_status(status: WaitStatus) -> u8 {
     let code = status.exit_status().and_then(|code| u8::try_from(code).ok());
-    code.or(status.terminating_signal().map(of_signal)).unwrap_or(FAILED)
+    code.or(status.terminating_signal().map(code_of_signal)).unwrap_or(FAILED)
 }
 
 /// Prints a line on stderr, which may be closed. A full pipe blocks the caller.

@@ -6,7 +6,7 @@
 
 use super::{
     arguments::LocalMember,
-    recover::{UNCHANGED, begin_history, highest_epoch, load, load_data},
+    recover::{UNCHANGED, begin_new_epoch, highest_epoch, load_data, load_zoo_cfg},
 };
 use crate::text::table::print;
 use std::{fs, io, process::ExitCode};
@@ -55,7 +55,7 @@ fn load_configuration(member: &LocalMember) -> Result<Config, StartError> {
             cfg.tree.extended_types = true;
             Ok(cfg)
         }
-        _ => Ok(load(member)?.1),
+        _ => Ok(load_zoo_cfg(member)?.1),
     }
 }
 
@@ -82,7 +82,7 @@ fn continue_with_remaining(cfg: &Config, dirs: DataDirs) -> Result<(), StartErro
     let known = highest_epoch(&dirs, seen.epoch())?;
     let epoch = new_history_epoch(known)
         .ok_or_else(|| StartError::new(format!("epoch {} is the last one", known.0), UNCHANGED))?;
-    begin_history(cfg, &dirs, &mut tree, Zxid::new(epoch, 1)).map_err(failed)?;
+    begin_new_epoch(cfg, &dirs, &mut tree, Zxid::new(epoch, 1)).map_err(failed)?;
     let kept = match last {
         Zxid::ZERO => "The tree is empty".to_owned(),
         last => format!("The data through zxid {last} is kept. Later writes are lost"),

@@ -138,7 +138,7 @@ impl MemberChange<'_> {
     fn probe_wanted(&self, wanted: &Ensemble) -> Cluster {
         let mut probed = wanted.clone();
         for line in &mut probed.members {
-            if let Some(old) = plan::same_server(&self.before.ensemble, line) {
+            if let Some(old) = plan::old_line_on_same_host(&self.before.ensemble, line) {
                 (line.client, line.secure) = (old.client.clone(), old.secure.clone());
             }
         }
@@ -159,7 +159,7 @@ impl MemberChange<'_> {
                  there. --force takes it as it is"
             )));
         }
-        let moved = wanted.members.iter().filter(|new| plan::same_server(before, new).is_none());
+        let moved = wanted.members.iter().filter(|new| plan::old_line_on_same_host(before, new).is_none());
         if let Some(id) = moved.map(|new| new.id).find(|id| self.before.serves(*id) && !after.serves(*id)) {
             return Err(nothing_changed(&format!(
                 "server {id} still runs on its old host. Stop it first, or give the new server another id"
@@ -196,7 +196,7 @@ impl MemberChange<'_> {
     fn await_catch_up(&mut self, wanted: &Ensemble, voters: &[ServerId]) -> Result<Cluster, ToolError> {
         let (deadline, mut has_reported) = (self.deadline(), false);
         loop {
-            self.session.committed(deadline)?;
+            self.session.committed_config(deadline)?;
             let zxid = self.session.last_zxid();
             // Give the learners time to reach `zxid`. Under load they always lag a little.
             thread::sleep(POLL_INTERVAL);
@@ -290,7 +290,7 @@ impl MemberChange<'_> {
         deadline: Instant,
     ) -> Result<Ensemble, ChangeError> {
         loop {
-            let code = match self.session.reconfig(plan::request(before, after)) {
+            let code = match self.session.reconfig(plan::reconfig_request(before, after)) {
                 Ok(Some(committed)) => return Ok(committed),
                 Ok(None) => None,
                 Err(error) => error.code(),
@@ -306,7 +306,8 @@ impl MemberChange<'_> {
                 Some(code) => return Err(ChangeError::Refused(code)),
             }
             self.session.add_servers(after);
-            let now = self.session.committed(deadline).map_err(ChangeError::Unknown)?;
+            let now = self.session.committed_config(deadline).map_err(ChangeError::Unknown)?;
+            // The reconfig was committed although its reply was lost.
             if plan::has_same_members(&now, after) && now.version != before.version {
                 return Ok(now);
             }
@@ -359,7 +360,7 @@ impl MemberChange<'_> {
                     )));
                 }
                 None if sees_all && now.leader().is_none() => "no voter leads yet".to_owned(),
-                None if self.session.committed(Instant::now()).is_err() => {
+                None if self.session.committed_config(Instant::now()).is_err() => {
                     "no server accepts a session yet".to_owned()
                 }
                 None => return Ok(()),
@@ -385,7 +386,7 @@ impl MemberChange<'_> {
             }
         }
         let mut absent: Vec<_> =
-            wanted.members.iter().filter(|new| plan::same_server(before, new).is_none()).collect();
+            wanted.members.iter().filter(|new| plan::old_line_on_same_host(before, new).is_none()).collect();
         absent.retain(|new| !after.serves(new.id));
         if absent.is_empty() {
             return text;

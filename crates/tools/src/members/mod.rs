@@ -41,7 +41,7 @@ fn list(access: &ClientAccess, json: bool) -> Result<ExitCode, ToolError> {
         print(&format!("{}\n", cluster_status::configuration_text(&ensemble)));
     }
     let (cluster, obstacles) = session.survey(&ensemble);
-    Ok(cluster_status::print(&cluster, json, &[], &obstacles))
+    Ok(cluster_status::print(&cluster, json, &obstacles))
 }
 
 /// The state of each member of the committed configuration, and why any could not lead.

@@ -133,7 +133,7 @@ pub(super) fn has_same_members(one: &Ensemble, other: &Ensemble) -> bool {
 }
 
 /// The old line of server `new`, if it names the same host. Only then is it known to be the same process.
-pub(super) fn same_server<'a>(before: &'a Ensemble, new: &Member) -> Option<&'a Member> {
+pub(super) fn old_line_on_same_host<'a>(before: &'a Ensemble, new: &Member) -> Option<&'a Member> {
     let hosts = |member: &Member| -> BTreeSet<_> {
         member.addresses.iter().map(|address| canonical_host(&address.host)).collect()
     };
@@ -142,12 +142,12 @@ pub(super) fn same_server<'a>(before: &'a Ensemble, new: &Member) -> Option<&'a 
 
 /// The servers that get a vote.
 pub(super) fn new_voters(before: &Ensemble, after: &Ensemble) -> Vec<ServerId> {
-    let is_new = |new: &&Member| same_server(before, new).is_none_or(|old| old.observer);
+    let is_new = |new: &&Member| old_line_on_same_host(before, new).is_none_or(|old| old.observer);
     after.voters().filter(is_new).map(|member| member.id).collect()
 }
 
 /// The request that changes `before` into `after`, and fails if the configuration is no longer `before`.
-pub(super) fn request(before: &Ensemble, after: &Ensemble) -> ReconfigRequest<'static> {
+pub(super) fn reconfig_request(before: &Ensemble, after: &Ensemble) -> ReconfigRequest<'static> {
     let list = |items: Vec<String>| (!items.is_empty()).then(|| items.join(",").into());
     let line = |line: &Member| format!("server.{}={line}", line.id);
     let needs_full_list = |new: &Member| {
@@ -199,6 +199,7 @@ pub(super) fn voter_of_other_build<'a>(
     after: &'a Cluster,
     own_version: &str,
 ) -> Option<(ServerId, &'a str)> {
+    // The voters and their weights stay the same.
     if counts_alike(&before.ensemble, &after.ensemble) {
         return None;
     }
@@ -326,7 +327,7 @@ mod tests {
         let before = Ensemble::parse(THREE).unwrap();
         let check = |line: &str, joining: Option<&str>, voters: &[i64]| {
             let after = added(&[line]).unwrap();
-            let request = request(&before, &after);
+            let request = reconfig_request(&before, &after);
             assert_eq!(
                 (request.joining.as_deref(), request.leaving, request.config_id),
                 (joining, None, 0x1a)

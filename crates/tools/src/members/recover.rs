@@ -13,7 +13,7 @@
 use super::arguments::{LocalMember, RecoverArguments};
 use crate::{
     connection::ConnectionOptions,
-    files::tree_config,
+    files::lenient_tree_config,
     installation::{config_text::ConfigText, search},
     status::cluster_status,
     text::table::print,
@@ -63,7 +63,7 @@ struct Survivor {
 }
 
 /// Finds and reads the zoo.cfg of a stopped server.
-pub(super) fn load(arguments: &LocalMember) -> Result<(PathBuf, Config), StartError> {
+pub(super) fn load_zoo_cfg(arguments: &LocalMember) -> Result<(PathBuf, Config), StartError> {
     let file = search::find_named_config(arguments.config.as_deref(), arguments.config_file.as_deref())?;
     let flags = scripts::server_flags(&file);
     let mut cfg = Config::load(&file, &flags, arguments.data_dir.as_deref())?;
@@ -77,7 +77,7 @@ pub(super) fn load_data(cfg: &Config, dirs: &DataDirs) -> Result<Recovered, Star
     let tree = TreeConfig {
         extended_types: cfg.tree.extended_types,
         has_digests: cfg.storage.digest_enabled,
-        ..tree_config()
+        ..lenient_tree_config()
     };
     let options = RecoveryOptions {
         trusts_empty: cfg.storage.trust_empty_snapshot,
@@ -97,7 +97,7 @@ pub(super) fn highest_epoch(dirs: &DataDirs, known: Epoch) -> Result<Epoch, Star
 }
 
 /// Step 2: stores `tree`, without its sessions, as the start of the epoch of `first`.
-pub(super) fn begin_history(cfg: &Config, dirs: &DataDirs, tree: &mut Tree, first: Zxid) -> io::Result<()> {
+pub(super) fn begin_new_epoch(cfg: &Config, dirs: &DataDirs, tree: &mut Tree, first: Zxid) -> io::Result<()> {
     restore::end_sessions(tree, first).map_err(io::Error::other)?;
     let owner = fs::metadata(&dirs.snapshots)?;
     for file in [EpochFile::Accepted, EpochFile::Current] {
@@ -110,7 +110,7 @@ pub(super) fn begin_history(cfg: &Config, dirs: &DataDirs, tree: &mut Tree, firs
 }
 
 pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> {
-    let (file, cfg) = load(&arguments.member)?;
+    let (file, cfg) = load_zoo_cfg(&arguments.member)?;
     let Some(me) = cfg.server_id.filter(|_| cfg.is_distributed()) else {
         return Err(StartError::configuration(
             format!("{} is the configuration of a standalone server", file.display()),
@@ -122,17 +122,17 @@ pub(super) fn run(arguments: &RecoverArguments) -> Result<ExitCode, StartError> 
     let mut survivor = Survivor::read(&cfg, me, &dirs)?;
     let mut others = survivor.known.clone();
     others.retain(|id| id != me);
-    let client =
-        ConnectionOptions::default().added_to(JavaFlags::of_client_variable(&scripts::environment(&file)))?;
+    let client = ConnectionOptions::default()
+        .extend_java_flags(JavaFlags::of_client_variable(&scripts::environment(&file)))?;
     let others = cluster_status::probe(&cfg, &others, &client)?.cluster;
     print(&survivor.describe(&others));
 
-    let has_diverged = diverged::exists(&dirs.snapshots).then(|| {
+    let divergence = diverged::exists(&dirs.snapshots).then(|| {
         "this server has met a leader whose history differs from its own. See docs/runbooks.md, \"Diverged members\"".to_owned()
     });
     if !arguments.force
         && let Some(objection) =
-            survivor.objection(&others).or(has_diverged).or_else(|| possibly_running(&others))
+            survivor.objection(&others).or(divergence).or_else(|| possibly_running(&others))
     {
         return Err(StartError::new(objection, format!("{UNCHANGED} --force goes on all the same.")));
     }
@@ -228,6 +228,7 @@ impl Survivor {
         let find = |predicate: &dyn Fn(&MemberStatus) -> bool| {
             others.members.iter().find(|other| predicate(other)).map(|other| other.target.id)
         };
+        // `problem` is set only if the server is down or cannot be queried.
         let runs = |other: &MemberStatus| other.problem().is_none();
         if let Some(id) = find(&MemberStatus::is_in_ensemble) {
             return Some(format!(
@@ -345,7 +346,7 @@ fn write_files(
 
     let (directory, first) = (&dirs.snapshots, Zxid(alone.version));
     let mut store = || {
-        begin_history(cfg, dirs, tree, first)?;
+        begin_new_epoch(cfg, dirs, tree, first)?;
         diverged::remove(directory)?;
         member_lines::write(directory, alone)?;
         data_dirs::give_to_owner_of(&fs::metadata(directory)?, &directory.join(member_lines::NAME))

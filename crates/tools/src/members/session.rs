@@ -119,7 +119,7 @@ impl EnsembleSession {
     }
 
     /// The committed configuration. Tries until `deadline`, because a change may be followed by an election.
-    pub(super) fn committed(&mut self, deadline: Instant) -> Result<Ensemble, ToolError> {
+    pub(super) fn committed_config(&mut self, deadline: Instant) -> Result<Ensemble, ToolError> {
         loop {
             match self.read_config() {
                 Ok(text) => return parse(&text),
@@ -134,7 +134,7 @@ impl EnsembleSession {
         }
     }
 
-    /// The last transaction that was committed at the last call of [`Self::committed`].
+    /// The last transaction that was committed at the last call of [`Self::committed_config`].
     pub(super) fn last_zxid(&self) -> Zxid {
         self.client.as_ref().map_or(Zxid::ZERO, Client::last_zxid)
     }
@@ -176,7 +176,7 @@ impl EnsembleSession {
     /// The line of `zoo.cfg` that opens the port at which a member without a client port in its line is
     /// probed.
     pub(super) fn port_setting(&self) -> String {
-        let key = if self.settings.options.tls.is_some() { "secureClientPort" } else { "clientPort" };
+        let key = if self.has_tls() { "secureClientPort" } else { "clientPort" };
         format!("{key}={}", self.servers[0].port)
     }
 }

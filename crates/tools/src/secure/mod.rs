@@ -158,7 +158,7 @@ fn normalized_host(host: &str) -> String {
 fn server_lines(server: &TlsServer, cfg: &Config, folder: &Folder) -> String {
     let TlsServer { name, hosts, address, secure_port } = server;
     let [own, trusted, ca] =
-        [&format!("{name}.pem"), "trusted.pem", "ca.pem"].map(|file| property(&folder.path(file)));
+        [&format!("{name}.pem"), "trusted.pem", "ca.pem"].map(|file| escape_property(&folder.path(file)));
     let address =
         match (address, &cfg.listen.host) {
         (Some(host), _) => format!("secureClientPortAddress={host}\n"),
@@ -204,7 +204,7 @@ fn client_lines(tls_servers: &[TlsServer], cfg: &Config, ca: &str, own: &str) ->
 }
 
 /// Escapes `text` for use as a value in `zoo.cfg`, which is a Java properties file.
-pub(crate) fn property(text: &str) -> String {
+pub(crate) fn escape_property(text: &str) -> String {
     let escaped = text.encode_utf16().map(|unit| match u8::try_from(unit) {
         Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),
         _ => format!("\\u{unit:04x}"),

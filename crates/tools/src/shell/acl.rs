@@ -160,7 +160,8 @@ fn set_each(
 pub(super) fn add_auth(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let scheme = invocation.operand(0).unwrap_or_default();
     shell.client().add_auth(scheme, invocation.operand(1).map(str::as_bytes)).at("")?;
-    shell.session.passwords.extend(invocation.operand(1).filter(|_| scheme == "digest").map(str::to_owned));
+    let login = invocation.operand(1).filter(|_| scheme == "digest");
+    shell.session.digest_logins.extend(login.map(str::to_owned));
     Ok(())
 }
 

@@ -169,7 +169,7 @@ pub(super) fn execute_line(shell: &mut Shell, line: &str) {
     }
     shell.history.push(line);
     let outcome = execute(shell, &words);
-    shell.report(outcome);
+    shell.end_command(outcome);
 }
 
 /// Runs the command that the first of `words` names.

@@ -62,7 +62,7 @@ impl CommandError {
     pub(super) fn exit_code(&self) -> u8 {
         match self {
             Self::Unknown(_) => 127,
-            Self::Partial => crate::files::WARNINGS,
+            Self::Partial => crate::files::EXIT_CODE_WARNINGS,
             // As a shell reports SIGINT and SIGPIPE.
             Self::Interrupted => 130,
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 141,

@@ -153,7 +153,7 @@ fn read_nodes(
         .at(root)?;
     let mut walk = Walk::without_names(root, WalkOptions { data: true, acl: true, ..WalkOptions::default() });
     let (mut nodes, mut ephemerals) = (0, 0);
-    while let Some(visit) = shell.step(&mut walk)? {
+    while let Some(visit) = shell.next_node(&mut walk)? {
         // Quotas, members and feature flags belong to the ensemble, not to its data. A `/keeper` that a client created has a zxid.
         let is_built_in = visit.node.as_ref().is_ok_and(|node| node.stat.czxid == Zxid::ZERO);
         let is_system = visit.path == "/zookeeper" || (visit.path == "/keeper" && is_built_in);

@@ -25,7 +25,7 @@ impl ShellIdentity {
             possible_identities(text.as_bytes()).map(|id| Id::new("digest", &id).into_owned())
         };
         Self {
-            digests: shell.session.passwords.iter().map(|text| ids(text).into()).collect(),
+            digests: shell.session.digest_logins.iter().map(|text| ids(text).into()).collect(),
             ..Self::default()
         }
     }
@@ -35,7 +35,7 @@ impl ShellIdentity {
     }
 
     /// The permissions among `wanted` that `acl` does not give this session.
-    pub(super) fn lacks(&self, shell: &Shell, acl: &[Acl<'_>], wanted: Perms) -> Option<Perms> {
+    pub(super) fn missing_perms(&self, shell: &Shell, acl: &[Acl<'_>], wanted: Perms) -> Option<Perms> {
         let has = |one| {
             allowed(acl, one, &[])
                 || self.digests.iter().any(|ids| allowed(acl, one, ids))
@@ -46,7 +46,7 @@ impl ShellIdentity {
     }
 
     /// The temporary entries. `None` without a login.
-    pub(super) fn entries(&self, shell: &Shell) -> Option<Vec<Acl<'static>>> {
+    pub(super) fn temporary_entries(&self, shell: &Shell) -> Option<Vec<Acl<'static>>> {
         let logins = Vec::from_iter(self.reported(shell).iter().filter(|id| id.scheme != "ip"));
         let ids = match (logins.iter().find(|id| id.scheme == "sasl"), self.digests.last()) {
             (Some(sasl), _) => vec![(*sasl).clone()],
@@ -58,7 +58,12 @@ impl ShellIdentity {
     }
 
     /// Whether `live` is `saved` with this login's temporary entries, as an interrupted run leaves it.
-    pub(super) fn has_extended(&self, shell: &Shell, saved: &[Acl<'static>], live: &[Acl<'static>]) -> bool {
+    pub(super) fn is_temporary_acl(
+        &self,
+        shell: &Shell,
+        saved: &[Acl<'static>],
+        live: &[Acl<'static>],
+    ) -> bool {
         let is_own = |Acl { perms, id }: &Acl<'static>| {
             *perms == Perms::ALL
                 && (self.digests.iter().any(|ids| ids.contains(id))
@@ -71,7 +76,7 @@ impl ShellIdentity {
 
 /// How to log in. `addauth` is of no use to `zkfast undo` or to a single command, whose session ends with it.
 pub(super) fn login_hint(shell: &Shell) -> &'static str {
-    if shell.has_free_stdin {
+    if shell.runs_one_command {
         "For a digest login, write USER:PASSWORD into a file, and add: --digest-file FILE"
     } else {
         "For a digest login, first run: addauth digest USER:PASSWORD"

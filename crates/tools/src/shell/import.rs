@@ -202,8 +202,8 @@ fn open(name: &str) -> io::Result<File> {
 pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (root, name) = (invocation.path(), invocation.operand(1).unwrap_or_default());
     path::validate(root).at(root)?;
-    shell.check_input(name)?;
-    let counter_max = sequence::named_limit(invocation)?.unwrap_or(sequence::COUNTER_MAX);
+    shell.require_unused_stdin(name)?;
+    let counter_max = sequence::counter_max_option(invocation)?.unwrap_or(sequence::COUNTER_MAX);
     let file = open(name).map_err(|error| CommandError::unreadable(name, &error))?;
     let name = if name == "-" { "standard input" } else { name };
     let overwrites = invocation.has("f");
@@ -220,7 +220,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         is_keeper |= entry.acl.is_empty();
         is_protected |= !entry.acl.is_empty() && entry.acl != [Acl::OPEN];
         if let Some((parent, child)) = path::split(&entry.path)
-            && let Some(counter) = sequence::counter_after(child)
+            && let Some(counter) = sequence::counter_after_name(child)
         {
             let table = if counter <= counter_max { &mut counters } else { &mut above_limit };
             let highest = table.entry(path::under(root, parent)).or_insert(0);
@@ -251,7 +251,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
 
     let (importer, identity) = (Importer { root, overwrites, counters }, ShellIdentity::of(shell));
     // Without a digest login, check before the first write that the ACLs allow the import.
-    if is_protected && shell.session.passwords.is_empty() {
+    if is_protected && shell.session.digest_logins.is_empty() {
         importer.for_each_target(shell, ExportReader::open(name, &file)?, |node| {
             node.plan_writes(shell, &identity).map(drop)
         })?;
@@ -264,14 +264,14 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         written.and_then(|()| writer.finish(shell)).inspect_err(|_| {
             // No node may keep more permissions than the file gives it.
             writer.abandon(shell);
-            let done = counted(writer.written, "node");
+            let done = counted(writer.written_count, "node");
             shell.output.note(&format!(
                 "The import stopped after {done} of {total}. 'import -f' completes it. Protected nodes need a login for that."
             ));
-            writer.warn_of_extra_entries(shell);
+            writer.warn_of_temporary_entries(shell);
         })
     })?;
-    let written = writer.written;
+    let written = writer.written_count;
     shell.output.text_note(&format!("Imported {} into {root}.", counted(written, "node")));
     shell.output.json(&JsonLine::Imported { path: root, nodes: written })
 }
@@ -316,13 +316,14 @@ impl Importer<'_> {
                     false if path == "/" => NodeChange::NONE,
                     false => NodeChange::Create(CreateMode::Persistent),
                 };
+                // Raise the counter only if the server's node has not reached it.
                 let reached = live.as_ref().map(|live| live.counter);
                 let counter = self.counters.get(&path).copied().filter(|counter| Some(*counter) > reached);
                 let mut node = TargetNode::new(path, data.as_deref(), &acl, change);
                 node.counter = counter.unwrap_or(0);
                 node.live_acl = live.map(|live| live.acl).unwrap_or_default();
-                node.may_step = true;
-                node.for_children = if has_children { Perms::CREATE } else { Perms(0) };
+                node.may_raise_in_steps = true;
+                node.perms_for_children = if has_children { Perms::CREATE } else { Perms(0) };
                 visit(&node)?;
             }
         }

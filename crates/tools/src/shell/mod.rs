@@ -92,14 +92,14 @@ pub(crate) fn run(words: &[OsString], is_verb: fn(&str) -> bool) -> Result<ExitC
     let mut shell = shared.lock();
     shell.is_verb = is_verb;
     let greeted = greet(&mut shell, has_command, is_terminal);
-    shell.report(greeted);
+    shell.end_command(greeted);
     if (options.waits_for_connection || options.stops_on_error) && shell.exit_code != 0 {
         // As zkCli does: no command runs without a connection.
     } else if has_command {
         shared.keep_alive(|_| {});
-        shell.has_free_stdin = true;
+        shell.runs_one_command = true;
         let outcome = commands::execute(&mut shell, &options.command);
-        shell.report(outcome);
+        shell.end_command(outcome);
     } else {
         shell.has_editor = is_terminal;
         drop(shell);
@@ -132,17 +132,17 @@ pub(crate) fn run_undo(arguments: &UndoArguments, source: &Path) -> Result<ExitC
     let shared = SharedShell::new(Shell::new(&options)?);
     let mut shell = shared.lock();
     shared.keep_alive(|_| {});
-    shell.has_free_stdin = true;
+    shell.runs_one_command = true;
     let outcome = shell.connect(&arguments.path).and_then(|()| undo::run(&mut shell, &request));
     let is_incomplete = matches!(outcome, Ok(UndoOutcome::Incomplete));
-    shell.report(outcome.map(drop));
+    shell.end_command(outcome.map(drop));
     shell.finish();
     Ok(ExitCode::from(if is_incomplete && shell.exit_code == 0 { INCOMPLETE } else { shell.exit_code }))
 }
 
 /// Prints the banner, and connects if zkCli would connect before the first command.
 fn greet(shell: &mut Shell, has_command: bool, is_terminal: bool) -> Result<(), CommandError> {
-    if shell.output.has_banner {
+    if shell.output.mimics_zk_cli {
         shell.output.text(&format!("Connecting to {}", shell.server_text))?;
         if !has_command {
             shell.output.text("Welcome to ZooKeeper!")?;
@@ -153,7 +153,8 @@ fn greet(shell: &mut Shell, has_command: bool, is_terminal: bool) -> Result<(), 
     } else if !has_command && is_terminal {
         shell.output.text("Type 'help' for the commands. Tab completes commands and paths.")?;
     }
-    if shell.waits_for_connection || (!has_command && (is_terminal || shell.output.has_banner)) {
+    // In all other cases, the shell connects at the first command that needs a server.
+    if shell.waits_for_connection || (!has_command && (is_terminal || shell.output.mimics_zk_cli)) {
         shell.connect("")?;
     }
     Ok(())
@@ -176,7 +177,7 @@ fn run_script(shared: &SharedShell, stops_on_error: bool) {
                 if str::from_utf8(&line).is_ok() || syntax::is_comment(text) || is_zk_cli() {
                     commands::execute_line(&mut shell, text);
                 } else {
-                    shell.report(Err(CommandError::invalid(options::NOT_UTF8)));
+                    shell.end_command(Err(CommandError::invalid(options::NOT_UTF8)));
                 }
                 if shell.has_quit {
                     return;
@@ -188,7 +189,8 @@ fn run_script(shared: &SharedShell, stops_on_error: bool) {
             }
             Err(error) => format!("Cannot read standard input: {error}."),
         };
-        return shell
-            .report(Err(CommandError::Invalid(format!("{problem} The rest of the input was not run."))));
+        return shell.end_command(Err(CommandError::Invalid(format!(
+            "{problem} The rest of the input was not run."
+        ))));
     }
 }

@@ -64,7 +64,7 @@ fn data(shell: &Shell, invocation: &Invocation) -> Result<Option<Vec<u8>>, Comma
     if invocation.operands.is_empty() {
         return Err(CommandError::Usage);
     }
-    shell.check_input(name)?;
+    shell.require_unused_stdin(name)?;
     let mut data = Vec::new();
     let read = match name {
         "-" => io::stdin().take(FILE_BYTES_MAX + 1).read_to_end(&mut data),
@@ -206,11 +206,11 @@ pub(super) fn ls(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         false => "[]".to_owned(),
     };
     let (start, end) = empty.split_at(empty.find(opening).map_or(0, |at| at + opening.len()));
-    shell.output.part(start)?;
+    shell.output.partial_line(start)?;
     let mut separator = "";
     while let Some(name) = shell.next_name(&mut names)? {
-        shell.output.part(separator)?;
-        shell.output.part(&if is_json { compact(&name) } else { name })?;
+        shell.output.partial_line(separator)?;
+        shell.output.partial_line(&if is_json { compact(&name) } else { name })?;
         separator = if is_json { "," } else { ", " };
     }
     shell.output.line(end)?;

@@ -18,20 +18,20 @@ use zkfast_wire::{ErrorCode, EventKind, Stat, Zxid};
 
 pub(super) struct ShellOutput {
     pub(super) is_json: bool,
-    pub(super) has_banner: bool,
+    /// The text has zkCli's banner and all its events, because scripts for zkCli skip a fixed number of
+    /// lines.
+    pub(super) mimics_zk_cli: bool,
     is_terminal: bool,
     out: BufWriter<Stdout>,
     pub(super) progress: WalkProgress,
 }
 
 impl ShellOutput {
-    /// With `is_zk_cli`, the output has zkCli's banner and events, because scripts for zkCli skip a fixed
-    /// number of lines.
     pub(super) fn new(is_json: bool, is_zk_cli: bool) -> Self {
-        let has_banner = is_zk_cli && !is_json;
+        let mimics_zk_cli = is_zk_cli && !is_json;
         Self {
             is_json,
-            has_banner,
+            mimics_zk_cli,
             is_terminal: io::stdout().is_terminal(),
             out: BufWriter::new(io::stdout()),
             progress: WalkProgress::new(!is_json && !is_zk_cli),
@@ -65,12 +65,12 @@ impl ShellOutput {
 
     /// A line on standard output, whatever the format.
     pub(super) fn line(&mut self, text: &str) -> CommandResult {
-        self.part(text)?;
+        self.partial_line(text)?;
         writeln!(self.out).map_err(CommandError::Output)
     }
 
     /// As [`Self::line`], without the line break.
-    pub(super) fn part(&mut self, text: &str) -> CommandResult {
+    pub(super) fn partial_line(&mut self, text: &str) -> CommandResult {
         if self.is_terminal {
             self.progress.hide();
         }
@@ -92,7 +92,7 @@ impl ShellOutput {
     }
 
     /// A match of `find`.
-    pub(super) fn found(&mut self, path: &str, stat: Option<&Stat>) -> CommandResult {
+    pub(super) fn print_match(&mut self, path: &str, stat: Option<&Stat>) -> CommandResult {
         self.result(path, &JsonLine::Stat { path, stat: stat.map(Into::into) })
     }
 
@@ -104,7 +104,7 @@ impl ShellOutput {
 
     /// A remark on standard error, after all output so far.
     pub(super) fn note(&mut self, text: &str) {
-        self.remark(text, &JsonLine::Note { note: text });
+        self.note_with_json(text, &JsonLine::Note { note: text });
     }
 
     /// A note that JSON output leaves out.
@@ -120,11 +120,11 @@ impl ShellOutput {
             _ => (None, ""),
         };
         let text = error.to_string();
-        self.remark(&text, &JsonLine::Error { error: &text, code, path });
+        self.note_with_json(&text, &JsonLine::Error { error: &text, code, path });
     }
 
     /// A note with its own object in JSON format.
-    pub(super) fn remark(&mut self, text: &str, json: &JsonLine<'_>) {
+    pub(super) fn note_with_json(&mut self, text: &str, json: &JsonLine<'_>) {
         self.progress.hide();
         // Ignore an error here. The flush at the end of the command reports it.
         let _ = self.out.flush();

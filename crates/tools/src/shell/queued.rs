@@ -45,6 +45,7 @@ impl QueuedOperation {
 pub(super) struct OpenTransaction {
     pub(super) operations: Vec<(String, QueuedOperation)>,
     bytes: usize,
+    /// A command since `multi` has failed, so `commit` must send nothing.
     pub(super) has_failed: bool,
 }
 

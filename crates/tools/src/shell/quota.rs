@@ -147,7 +147,7 @@ fn refuse_nesting(shell: &mut Shell, path: &str, quota_node: &str) -> CommandRes
         Err(CommandError::invalid(format!("{path} has a {relation} {other} which has a quota")))
     };
     let mut walk = Walk::new(quota_node, WalkOptions::default());
-    while let Some(visit) = shell.step(&mut walk)? {
+    while let Some(visit) = shell.next_node(&mut walk)? {
         let children = match visit.node.at(&visit.path) {
             Err(error) if error.code() == Some(ErrorCode::NO_NODE) => continue,
             node => node?.children,

@@ -6,14 +6,14 @@ use super::{
     error::{AtPath, CommandError, CommandResult},
     json::WriteTotals,
     output::counted,
-    restore_plan::{RestorePlan, RestoreRules, is_system},
+    restore_plan::{RestorePlan, is_system},
     sequence,
     state::Shell,
     syntax::Invocation,
     undo::{self, request::UndoRequest},
     writer::{
         self, SubtreeWriter,
-        run::{apply, check, print_change, print_write},
+        run::{apply, precheck, print_change, print_write},
     },
 };
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     files::{
         place,
         point::{self, HistoryPoint},
-        replay::mode_of,
+        replay::restorable_mode,
     },
 };
 use std::path::Path;
@@ -64,9 +64,9 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (root, source) = (invocation.path(), invocation.operand(1).unwrap_or_default());
     let until = history_point(invocation)
         .map_err(|hint| CommandError::invalid(format!("Invalid point in time: {hint}.")))?;
-    let counter_max = sequence::named_limit(invocation)?.unwrap_or(sequence::COUNTER_MAX);
-    let rules = RestoreRules { only_missing: invocation.has("missing"), counter_max };
-    if rules.only_missing && invocation.has("delete") {
+    let counter_max = sequence::counter_max_option(invocation)?.unwrap_or(sequence::COUNTER_MAX);
+    let only_missing = invocation.has("missing");
+    if only_missing && invocation.has("delete") {
         return Err(CommandError::invalid("Use either -missing or -delete."));
     }
     path::validate(root).at(root)?;
@@ -77,7 +77,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         return Err(CommandError::invalid("/zookeeper cannot be restored. Use setquota and reconfig."));
     }
     let log_dir = invocation.value("data-log-dir").map(Path::new);
-    shell.check_input(source)?;
+    shell.require_unused_stdin(source)?;
     let file = place::file_or_standard_input(Path::new(if source == "/dev/stdin" { "-" } else { source }))?;
     // With -from, the destination has nothing to reverse, and gets the state before the changes.
     let request = UndoRequest::of_invocation(invocation, saved_root, &shell.servers.chroot, file)?;
@@ -89,7 +89,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (tree, time_ms) = saved_state::load(file, log_dir, until, &mut salvage)?;
     let (zxid, time) = (tree.last_applied(), time_ms.map(time_text));
     let state = time.as_ref().map_or(zxid.to_string(), |time| format!("{zxid} ({time})"));
-    let top = tree.node(saved_root).filter(|top| mode_of(top.owner()).is_some()).ok_or_else(|| {
+    let top = tree.node(saved_root).filter(|top| restorable_mode(top.owner()).is_some()).ok_or_else(|| {
         CommandError::invalid(format!(
             "{source} has no persistent node {saved_root} at {state}. Choose another point with -before or -until; \
              'zkfast log dump {source} --path {saved_root}' lists the changes."
@@ -99,7 +99,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     // Sync, because a follower may lag.
     shell.client().sync(root).at(root)?;
     writer::require_parent(shell, root, "Nothing was restored; restore or create the parent first.")?;
-    let mut plan = RestorePlan::new(shell, top, root, rules)?;
+    let mut plan = RestorePlan::new(shell, top, root, only_missing, counter_max)?;
     if invocation.has("delete") {
         plan.delete_added(shell)?;
     }
@@ -121,9 +121,11 @@ fn execute(
     let is_preview = invocation.has("n");
     let writes = Vec::from_iter(&plan.writes);
     if is_preview {
-        preview(shell, plan)?;
+        plan.writes.iter().try_for_each(|node| print_write(shell, node))?;
+        plan.deletions.iter().try_for_each(|path| print_change(shell, "delete", path, None))?;
+        plan.kept.iter().try_for_each(|path| print_change(shell, "keep", path, None))?;
     }
-    check(shell, &writes, is_preview)?;
+    precheck(shell, &writes, is_preview)?;
     let mut writer = SubtreeWriter::new(shell);
     writer.warn_of_steps(shell, writes.iter().find(|node| node.counter > 0).map(|node| &node.path))?;
     if !is_preview {
@@ -168,10 +170,4 @@ fn warn(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
         ));
     }
     Ok(())
-}
-
-fn preview(shell: &mut Shell, plan: &RestorePlan<'_>) -> CommandResult {
-    plan.writes.iter().try_for_each(|node| print_write(shell, node))?;
-    plan.deletions.iter().try_for_each(|path| print_change(shell, "delete", path, None))?;
-    plan.kept.iter().try_for_each(|path| print_change(shell, "keep", path, None))
 }

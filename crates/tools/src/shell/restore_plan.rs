@@ -8,7 +8,7 @@ use super::{
     state::Shell,
     writer::target::{NodeChange, TargetNode, difference},
 };
-use crate::files::replay::mode_of;
+use crate::files::replay::restorable_mode;
 use std::{
     collections::{BTreeSet, HashSet},
     iter,
@@ -23,16 +23,12 @@ const READ_NODES: usize = 128;
 /// The conflict of a saved node whose path now belongs to an ephemeral node.
 const EPHEMERAL: &str = "ephemeral";
 
-#[derive(Clone, Copy, Default)]
-pub(super) struct RestoreRules {
-    /// Existing nodes keep their data and ACL.
-    pub(super) only_missing: bool,
-    pub(super) counter_max: u32,
-}
-
 #[derive(Default)]
 pub(super) struct RestorePlan<'a> {
-    rules: RestoreRules,
+    /// Existing nodes keep their data and ACL.
+    only_missing: bool,
+    /// No counter is raised above this value.
+    counter_max: u32,
     identity: ShellIdentity,
     /// Existing nodes that differ from the source and stay as they are, each with the difference.
     pub(super) conflicts: Vec<(String, &'static str)>,
@@ -75,7 +71,8 @@ fn is_same_acl(saved: &[Acl<'static>], live: &[Acl<'static>]) -> bool {
 }
 
 fn restored_children(saved: NodeRef<'_>) -> usize {
-    saved.child_nodes().filter(|child| mode_of(child.owner()).is_some() && !is_system(child.path())).count()
+    let restorable = saved.child_nodes().filter(|child| restorable_mode(child.owner()).is_some());
+    restorable.filter(|child| !is_system(child.path())).count()
 }
 
 /// The saved counter, which also counts deleted and ephemeral children. Returns 0 if the counter need not be
@@ -86,7 +83,7 @@ fn counter_to_restore(saved: NodeRef<'_>) -> u32 {
     let restored = restored_children(saved);
     let is_needed = reached as usize > restored || counter_after_children(saved) > 0;
     // The server would delete an empty container with a raised counter, and the counter with it.
-    let is_empty_container = restored == 0 && mode_of(saved.owner()) == Some(CreateMode::Container);
+    let is_empty_container = restored == 0 && restorable_mode(saved.owner()) == Some(CreateMode::Container);
     if is_needed && !is_empty_container { reached } else { 0 }
 }
 
@@ -94,8 +91,8 @@ fn counter_to_restore(saved: NodeRef<'_>) -> u32 {
 /// counter, such as a Unix time, is no sequence number.
 fn counter_after_children(saved: NodeRef<'_>) -> u32 {
     let reached = saved.persisted().cversion.cast_unsigned();
-    let restored = saved.child_nodes().filter(|child| mode_of(child.owner()).is_some());
-    let counters = restored.filter_map(|child| sequence::counter_after(child.name()));
+    let restored = saved.child_nodes().filter(|child| restorable_mode(child.owner()).is_some());
+    let counters = restored.filter_map(|child| sequence::counter_after_name(child.name()));
     counters.filter(|counter| *counter <= reached).max().unwrap_or(0)
 }
 
@@ -105,9 +102,11 @@ impl<'a> RestorePlan<'a> {
         shell: &Shell,
         top: NodeRef<'a>,
         root: &str,
-        rules: RestoreRules,
+        only_missing: bool,
+        counter_max: u32,
     ) -> Result<Self, CommandError> {
-        let mut plan = Self { rules, identity: ShellIdentity::of(shell), ..Self::default() };
+        let mut plan =
+            Self { only_missing, counter_max, identity: ShellIdentity::of(shell), ..Self::default() };
         let top_path = if top.is_root() { "/" } else { top.path() };
         let mut unvisited = vec![top];
         let mut nodes = iter::from_fn(|| {
@@ -132,17 +131,18 @@ impl<'a> RestorePlan<'a> {
                 if is_system(saved.path()) || is_system(&path::under(&shell.servers.chroot, &path)) {
                     continue;
                 }
-                let Some(mode) = mode_of(saved.owner()) else {
+                let Some(mode) = restorable_mode(saved.owner()) else {
                     plan.ephemerals += 1;
                     continue;
                 };
                 let reads = (!is_below(&missing, &path)).then(|| submit_reads(shell, &path)).transpose()?;
                 let mut target = TargetNode::new(path, saved.data(), saved.acl(), NodeChange::Create(mode));
                 target.counter = counter_to_restore(saved);
-                target.may_step = true;
+                target.may_raise_in_steps = true;
                 batch.push((saved, target, reads));
             }
             for (saved, mut target, reads) in batch {
+                // NoNode means that the node is to be created, as `target` already says.
                 match reads.map(|reads| plan.compare(shell, saved, &mut target, reads)).transpose() {
                     Err(error) if error.code() != Some(ErrorCode::NO_NODE) => return Err(error),
                     Err(_) if !is_below(&missing, &target.path) => missing = Some(target.path.clone()),
@@ -163,7 +163,7 @@ impl<'a> RestorePlan<'a> {
         // Mark each node under which a child is created, because that needs CREATE on it.
         let mut parents = HashSet::new();
         for node in plan.writes.iter_mut().rev() {
-            node.for_children = if parents.remove(&*node.path) { Perms::CREATE } else { Perms(0) };
+            node.perms_for_children = if parents.remove(&*node.path) { Perms::CREATE } else { Perms(0) };
             if let (NodeChange::Create(_), Some((parent, _))) = (node.change, path::split(&node.path)) {
                 parents.insert(parent);
             }
@@ -173,14 +173,14 @@ impl<'a> RestorePlan<'a> {
 
     /// Lowers the counter of `target` to a value that the limit and the ACL allow.
     fn limit_counter(&mut self, shell: &Shell, saved: NodeRef<'_>, target: &mut TargetNode<'_>) {
-        let is_above_limit = target.counter > self.rules.counter_max;
+        let is_above_limit = target.counter > self.counter_max;
         let is_reached_by_creates = target.counter > 0 && target.counter as usize <= restored_children(saved);
-        if is_reached_by_creates && (is_above_limit || !target.may_raise(shell, &self.identity)) {
+        if is_reached_by_creates && (is_above_limit || !target.may_raise_counter(shell, &self.identity)) {
             target.counter = 0;
         } else if is_above_limit {
             self.low_counters.push((target.path.clone(), target.counter));
             let after_children = counter_after_children(saved);
-            target.counter = if after_children <= self.rules.counter_max { after_children } else { 0 };
+            target.counter = if after_children <= self.counter_max { after_children } else { 0 };
         }
     }
 
@@ -199,7 +199,7 @@ impl<'a> RestorePlan<'a> {
         let children = if_permitted(children.and_then(|reply| reply.children())).at(path)?;
         let stat = acl.as_ref().map(|(_, stat)| stat);
         if stat.is_some_and(|stat| stat.ephemeral_owner != SessionId(0)) {
-            if self.rules.only_missing {
+            if self.only_missing {
                 self.conflicts.push((path.clone(), EPHEMERAL));
                 return Ok(());
             }
@@ -209,7 +209,7 @@ impl<'a> RestorePlan<'a> {
         }
         // An interrupted run has created the node, and has not removed its temporary ACL entry.
         let is_unfinished = acl.as_ref().is_some_and(|(acl, stat)| {
-            stat.aversion == 0 && self.identity.has_extended(shell, target.acl, acl)
+            stat.aversion == 0 && self.identity.is_temporary_acl(shell, target.acl, acl)
         });
         let is_newer = stat.is_none_or(|stat| stat.mtime_ms >= saved.persisted().mtime_ms);
         if stat.is_none_or(|stat| sequence::counter_of(stat) >= target.counter) {
@@ -224,11 +224,11 @@ impl<'a> RestorePlan<'a> {
         let data = match data {
             Some((data, _)) => data.as_deref() != target.data,
             // The saved ACL must not reveal a value that may be another than the saved one.
-            None => target.adds_readers() && !self.rules.only_missing,
+            None => target.adds_readers() && !self.only_missing,
         };
         target.change = NodeChange::Update { data, acl };
         match difference(data, acl && !is_unfinished) {
-            Some(difference) if self.rules.only_missing => {
+            Some(difference) if self.only_missing => {
                 self.conflicts.push((path.clone(), difference));
                 target.change = NodeChange::NONE;
             }
@@ -246,7 +246,7 @@ impl<'a> RestorePlan<'a> {
     pub(super) fn delete_added(&mut self, shell: &mut Shell) -> CommandResult {
         for root in std::mem::take(&mut self.kept) {
             let (mut walk, mut nodes) = (Walk::without_names(&root, WalkOptions::default()), Vec::new());
-            while let Some(visit) = shell.step(&mut walk)? {
+            while let Some(visit) = shell.next_node(&mut walk)? {
                 if visit.node != Err(ClientError::Refused(ErrorCode::NO_NODE)) {
                     nodes
                         .push((visit.node.at(&visit.path)?.stat.ephemeral_owner != SessionId(0), visit.path));

@@ -25,7 +25,7 @@ const MULTI_BYTES: usize = 64 << 10;
 const STEP_OVERHEAD_BYTES: usize = 65;
 
 /// The sequence number at the end of `name`, plus 1. `None` if the name has none.
-pub(super) fn counter_after(name: &str) -> Option<u32> {
+pub(super) fn counter_after_name(name: &str) -> Option<u32> {
     let digits = name.get(name.len().checked_sub(DIGITS)?..)?;
     let number: i32 = digits.parse().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
     Some(number.checked_add(1)?.cast_unsigned())
@@ -38,7 +38,7 @@ pub(super) fn counter_of(stat: &Stat) -> u32 {
 }
 
 /// `-counter-max`: the highest value to which the command raises a counter.
-pub(super) fn named_limit(invocation: &Invocation) -> Result<Option<u32>, CommandError> {
+pub(super) fn counter_max_option(invocation: &Invocation) -> Result<Option<u32>, CommandError> {
     invocation.number("counter-max", "an unsigned")
 }
 
@@ -69,7 +69,7 @@ fn create_and_delete(child: &str, acl: Vec<Acl<'static>>) -> [Request<'static>; 
 }
 
 /// The parts of a multi with which a zkfast leader raises the counter of `parent` to at least `counter`.
-pub(super) fn jump(parent: &str, counter: u32) -> [Request<'static>; 2] {
+pub(super) fn raise_at_once(parent: &str, counter: u32) -> [Request<'static>; 2] {
     create_and_delete(&temporary_child(parent), vec![Acl::OPEN, counter_entry(counter)])
 }
 

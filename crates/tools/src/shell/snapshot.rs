@@ -11,6 +11,7 @@ use zkfast_wire::{Acl, Stat, StatPersisted, jute};
 pub(super) struct SnapshotBuilder {
     /// The id of each distinct ACL. They precede the nodes in the file.
     acls: BTreeMap<Vec<Acl<'static>>, i64>,
+    /// The nodes, already in the file's encoding.
     nodes: Vec<u8>,
 }
 

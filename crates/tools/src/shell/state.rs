@@ -17,7 +17,9 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use zkfast_client::{ChildNames, Client, ClientError, ClientEvent, ClientState, ConnectString, Visit, Walk};
+use zkfast_client::{
+    ChildNames, Client, ClientError, ClientEvent, ClientState, ConnectString, Request, Response, Visit, Walk,
+};
 use zkfast_config::{ContainerMemory, StartError, available_memory};
 
 /// zkCli's default session timeout.
@@ -73,9 +75,10 @@ impl CommandHistory {
 #[derive(Default)]
 pub(super) struct SessionFacts {
     /// The `user:password` of each digest login.
-    pub(super) passwords: Vec<String>,
+    pub(super) digest_logins: Vec<String>,
     pub(super) has_created_ephemerals: bool,
     has_been_disconnected: bool,
+    /// The login of `--digest-file` or `ZKFAST_LOGIN` has been sent.
     has_sent_digest: bool,
 }
 
@@ -97,8 +100,8 @@ pub(super) struct Shell {
     /// The commands since `multi`.
     pub(super) transaction: Option<OpenTransaction>,
     pub(super) prints_watches: bool,
-    /// Standard input does not carry the commands.
-    pub(super) has_free_stdin: bool,
+    /// The shell runs one command from its arguments, and then ends. It reads no commands from stdin.
+    pub(super) runs_one_command: bool,
     /// The line editor runs, and handles SIGINT.
     pub(super) has_editor: bool,
     /// Set by Ctrl-C at the line editor's terminal, and by a deferred signal.
@@ -138,7 +141,7 @@ impl Shell {
             history: CommandHistory::default(),
             transaction: None,
             prints_watches: true,
-            has_free_stdin: false,
+            runs_one_command: false,
             has_editor: false,
             interrupt: Arc::default(),
             exit_code: 0,
@@ -151,8 +154,19 @@ impl Shell {
         lock(&self.client)
     }
 
+    /// Sends all requests, and then waits for their replies.
+    pub(super) fn call_all<'a>(
+        &self,
+        requests: impl Iterator<Item = Request<'a>>,
+    ) -> Vec<Result<Response, ClientError>> {
+        let mut client = self.client();
+        let pending = Vec::from_iter(requests.map(|request| client.submit(request)));
+        pending.into_iter().map(|pending| client.wait(pending)).collect()
+    }
+
     /// Connects and logs in, unless that is done. `path` is only for error messages.
     pub(super) fn connect(&mut self, path: &str) -> CommandResult {
+        // The granted timeout is 0 until a server has accepted the session.
         let is_new = self.client().granted().timeout_ms == 0;
         let timeout = match (self.waits_for_connection, is_new) {
             (true, _) => {
@@ -171,7 +185,7 @@ impl Shell {
                 if let Some(digest) = self.digest.as_ref().filter(|_| !self.session.has_sent_digest) {
                     self.client().add_auth("digest", Some(digest.as_bytes())).at(path)?;
                     self.session.has_sent_digest = true;
-                    self.session.passwords.push(digest.clone());
+                    self.session.digest_logins.push(digest.clone());
                 }
                 return self.print_events();
             }
@@ -190,7 +204,7 @@ impl Shell {
     }
 
     /// The next node of a walk.
-    pub(super) fn step(&mut self, walk: &mut Walk) -> Result<Option<Visit>, CommandError> {
+    pub(super) fn next_node(&mut self, walk: &mut Walk) -> Result<Option<Visit>, CommandError> {
         self.check_interrupt()?;
         self.output.count_node()?;
         let mut client = self.client();
@@ -205,8 +219,8 @@ impl Shell {
     }
 
     /// Fails if the file `name` is standard input, and that carries the commands.
-    pub(super) fn check_input(&self, name: &str) -> CommandResult {
-        if matches!(name, "-" | "/dev/stdin") && !self.has_free_stdin {
+    pub(super) fn require_unused_stdin(&self, name: &str) -> CommandResult {
+        if matches!(name, "-" | "/dev/stdin") && !self.runs_one_command {
             return Err(CommandError::invalid("Standard input carries the commands. Name a file."));
         }
         Ok(())
@@ -217,7 +231,7 @@ impl Shell {
     }
 
     /// Ends a command: prints its error and the events that came with it, and keeps its exit code.
-    pub(super) fn report(&mut self, outcome: CommandResult) {
+    pub(super) fn end_command(&mut self, outcome: CommandResult) {
         self.output.progress.end();
         // `quit` keeps the code of the command before it.
         if !self.has_quit {
@@ -277,7 +291,8 @@ impl Shell {
         self.event_text(event).map_or(Ok(()), |text| self.output.line(&text))
     }
 
-    /// `None` for an event that is not shown. Without zkCli's banner, the expected start and end of a session are not shown.
+    /// `None` for an event that is not shown. The expected start and end of a session are shown only if the
+    /// shell mimics zkCli.
     fn event_text(&mut self, event: &ClientEvent) -> Option<String> {
         let is_unexpected = match event {
             ClientEvent::State(ClientState::Disconnected) => {
@@ -289,15 +304,15 @@ impl Shell {
             _ => true,
         };
         // A single command from the arguments prints no state changes. Its error reports a lost session.
-        let is_wanted = is_unexpected && !(self.has_free_stdin && matches!(event, ClientEvent::State(_)));
-        (self.prints_watches && (is_wanted || self.output.has_banner)).then(|| self.output.event(event))
+        let is_wanted = is_unexpected && !(self.runs_one_command && matches!(event, ClientEvent::State(_)));
+        (self.prints_watches && (is_wanted || self.output.mimics_zk_cli)).then(|| self.output.event(event))
     }
 
     /// Reads what has arrived while no command runs, and returns the text of its events.
     fn idle_events(&mut self) -> String {
         let mut text = String::new();
         // A script that has not needed a server yet does not connect.
-        let is_wanted = self.client().granted().timeout_ms != 0 || self.output.has_banner;
+        let is_wanted = self.client().granted().timeout_ms != 0 || self.output.mimics_zk_cli;
         while is_wanted
             && text.len() < IDLE_TEXT_BYTES_MAX
             && let Some(event) = { self.client().next_event(Duration::ZERO) }

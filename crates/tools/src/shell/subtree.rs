@@ -26,7 +26,7 @@ pub(super) fn list(shell: &mut Shell, root: &str, watch: bool) -> CommandResult 
     shell.client().get(root, watch).at(root)?;
     shell.output.result(root, &JsonLine::Path { path: root })?;
     let mut walk = Walk::without_names(root, WalkOptions { watch, ..WalkOptions::default() });
-    while let Some(visit) = shell.step(&mut walk)? {
+    while let Some(visit) = shell.next_node(&mut walk)? {
         visit.node.as_ref().map_err(Clone::clone).at(&visit.path)?;
         let print = |shell: &mut Shell, name: String| {
             let path = path::child(&visit.path, &name);
@@ -45,7 +45,8 @@ pub(super) fn list(shell: &mut Shell, root: &str, watch: bool) -> CommandResult 
 /// expect that of zkCli.
 pub(super) fn delete_all(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
-    if !shell.has_editor && (!has_terminal || shell.output.has_banner) {
+    let prints_undo = shell.has_editor || has_terminal && !shell.output.mimics_zk_cli;
+    if !prints_undo {
         return delete_subtree(shell, invocation, &mut false);
     }
     signals::deferred(shell, |shell| {
@@ -77,7 +78,7 @@ fn delete_subtree(shell: &mut Shell, invocation: &Invocation, may_have_deleted: 
     let batch_size = batch_size.unwrap_or(DELETE_BATCH);
     let mut walk = Walk::without_names(invocation.path(), WalkOptions::default());
     let (mut nodes, mut bytes) = (Vec::new(), 0);
-    while let Some(Visit { path, depth, node, .. }) = shell.step(&mut walk)? {
+    while let Some(Visit { path, depth, node, .. }) = shell.next_node(&mut walk)? {
         node.at(&path)?;
         bytes += size_of::<(usize, String)>() + path.len();
         if bytes <= KEPT_BYTES_MAX {
@@ -102,7 +103,7 @@ fn delete_while_walking(
 ) -> CommandResult {
     let mut walk = Walk::without_names(root, WalkOptions::default());
     let (mut ancestors, mut finished, mut bytes) = (Vec::new(), Vec::new(), 0);
-    while let Some(Visit { path, depth, node, .. }) = shell.step(&mut walk)? {
+    while let Some(Visit { path, depth, node, .. }) = shell.next_node(&mut walk)? {
         node.at(&path)?;
         finished.extend(ancestors.drain(depth..).rev());
         bytes += path.len();
@@ -177,14 +178,14 @@ fn delete_batch(shell: &Shell, paths: &[&str], may_have_deleted: &mut bool) -> C
 }
 
 /// Calls `each` for every node. A node that may not be read is reported, passed as `None`, and fails the command at the end.
-pub(super) fn survey(
+pub(super) fn for_each_node(
     shell: &mut Shell,
     root: &str,
     options: WalkOptions,
     mut each: impl FnMut(&mut Shell, &Visit, Option<&WalkedNode>) -> CommandResult,
 ) -> CommandResult {
     let (mut walk, mut outcome) = (Walk::without_names(root, options), Ok(()));
-    while let Some(visit) = shell.step(&mut walk)? {
+    while let Some(visit) = shell.next_node(&mut walk)? {
         match &visit.node {
             Ok(node) => each(shell, &visit, Some(node))?,
             Err(ClientError::Refused(code @ ErrorCode::NO_AUTH)) if visit.depth > 0 => {
@@ -214,7 +215,7 @@ pub(super) fn tree(shell: &mut Shell, invocation: &Invocation) -> CommandResult 
     // For each ancestor below the root, its column of the drawing: a vertical line if it has a later sibling.
     let mut rails: Vec<&str> = Vec::new();
     let options = WalkOptions { depth_max, ..WalkOptions::default() };
-    survey(shell, single_path(invocation)?, options, |shell, visit, node| {
+    for_each_node(shell, single_path(invocation)?, options, |shell, visit, node| {
         let mut line = visit.path.clone();
         if visit.depth > 0 {
             let (branch, rail) =
@@ -252,17 +253,18 @@ pub(super) fn du(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
             shell.output.result(&line, &JsonLine::Usage { path: &path, bytes, nodes })
         })
     };
-    let outcome = survey(shell, single_path(invocation)?, WalkOptions::default(), |shell, visit, node| {
-        print_finished(shell, &mut open, visit.depth)?;
-        if visit.depth <= depth_shown {
-            open.push(Usage { path: visit.path.clone(), bytes: 0, nodes: 0 });
-        }
-        for usage in &mut open {
-            usage.bytes += node.map_or(0, |node| u64::from(node.stat.data_length.unsigned_abs()));
-            usage.nodes += 1;
-        }
-        Ok(())
-    });
+    let outcome =
+        for_each_node(shell, single_path(invocation)?, WalkOptions::default(), |shell, visit, node| {
+            print_finished(shell, &mut open, visit.depth)?;
+            if visit.depth <= depth_shown {
+                open.push(Usage { path: visit.path.clone(), bytes: 0, nodes: 0 });
+            }
+            for usage in &mut open {
+                usage.bytes += node.map_or(0, |node| u64::from(node.stat.data_length.unsigned_abs()));
+                usage.nodes += 1;
+            }
+            Ok(())
+        });
     if matches!(outcome, Ok(()) | Err(CommandError::Reported)) {
         print_finished(shell, &mut open, 0)?;
     }

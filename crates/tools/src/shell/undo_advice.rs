@@ -19,40 +19,46 @@ pub(super) struct UndoAdvice {
     /// The root of the deletion, without the chroot.
     root: String,
     /// The last transaction before the command.
-    pub(super) before: Zxid,
+    pub(super) zxid_before: Zxid,
 }
 
 impl UndoAdvice {
     /// Call this before the first delete.
     pub(super) fn begin(shell: &Shell, root: &str) -> Result<Self, CommandError> {
-        Ok(Self { root: root.to_owned(), before: settled_zxid(&mut shell.client(), root).at(root)? })
+        // `settled_zxid` syncs, and returns the server's last zxid. That zxid separates the earlier writes of
+        // this session from its later ones.
+        let zxid_before = settled_zxid(&mut shell.client(), root).at(root)?;
+        Ok(Self { root: root.to_owned(), zxid_before })
     }
 
     /// Call this after the last delete, whatever its outcome.
     pub(super) fn print(self, shell: &mut Shell) {
         let mut client = shell.client();
         let connected = client.wait_connected(RECONNECT_WAIT);
-        let deletion = BulkDeletion {
-            root: path::under(&shell.servers.chroot, &self.root).to_string(),
-            sessions: vec![client.granted().session],
-            before: self.before,
-            after: connected.and_then(|()| settled_zxid(&mut client, &self.root)).ok(),
-        };
-        let may_write_again = !shell.has_free_stdin && !client.state().has_ended();
+        let zxid_after = connected.and_then(|()| settled_zxid(&mut client, &self.root)).ok();
+        let session = client.granted().session;
+        let may_run_more_commands = !shell.runs_one_command && !client.state().has_ended();
         drop(client);
-        if deletion.after == Some(self.before) {
+        if zxid_after == Some(self.zxid_before) {
+            // No transaction was committed, so nothing was deleted.
             return;
         }
-        if deletion.last().is_none() && may_write_again {
+        // Without a zxid that ends the range, the undo command selects all deletes of this session after
+        // `zxid_before`.
+        let is_open_ended = zxid_after.is_none_or(|zxid_after| zxid_after < self.zxid_before);
+        if is_open_ended && may_run_more_commands {
             shell.output.note(
                 "Warning: the connection was lost, so the undo command also covers this session's later \
                  deletes. Start a new session with 'connect' before you delete more.",
             );
         }
+        let root = path::under(&shell.servers.chroot, &self.root);
+        let deletion =
+            BulkDeletion { root, sessions: vec![session], before: self.zxid_before, after: zxid_after };
         let servers = Vec::from_iter(shell.servers.servers.iter().map(ToString::to_string)).join(",");
         let server = shell_word(&servers);
         let command = format!("{} --server {server}{}", deletion.command(), shell.credential_options);
         let text = format!("To undo this deletion, on a server's host run: {command}");
-        shell.output.remark(&text, &JsonLine::UndoAdvice { note: &text, undo: &command });
+        shell.output.note_with_json(&text, &JsonLine::UndoAdvice { note: &text, undo: &command });
     }
 }

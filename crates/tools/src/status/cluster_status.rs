@@ -5,7 +5,6 @@ use std::{path::Path, process::ExitCode, sync::Arc, time::Duration};
 
 use rustls::ClientConfig;
 use serde_json::Value;
-use zkfast_storage::diverged::REASON as DIVERGED;
 use zkfast_wire::{Ensemble, ServerId};
 
 use crate::{
@@ -42,7 +41,8 @@ pub(crate) fn run(
     if cfg.ensemble.members.is_empty() {
         cfg.ensemble = standalone(*cfg.server_id.get_or_insert(ServerId(1)));
     }
-    let client = connection.added_to(JavaFlags::of_client_variable(&scripts::environment(config)))?;
+    let client =
+        connection.extend_java_flags(JavaFlags::of_client_variable(&scripts::environment(config)))?;
     let known = known_members::at_start(&cfg, None);
     let Probed { cluster: mut found, mut obstacles, tls } = probe(&cfg, &known, &client)?;
     // Look for a newer membership, unless two leaders were found: that membership could hide one of them.
@@ -67,7 +67,7 @@ pub(crate) fn run(
         }
         found.members.sort_by_key(|member| member.target.id);
     }
-    Ok(print(&found, json, &[], &obstacles))
+    Ok(print(&found, json, &obstacles))
 }
 
 pub(crate) struct Probed {
@@ -98,8 +98,10 @@ pub(crate) fn probe(cfg: &Config, ensemble: &Ensemble, client: &JavaFlags) -> Re
         tls = zkfast_tls::client_config(&keys, false).inspect_err(complain).ok();
     }
     let (found, obstacles) = cluster::survey_members(ensemble, targets, tls.as_ref(), TIMEOUT);
+    // An observer serves only while its leader has a quorum, even if this host cannot reach the voters.
     let observes = cfg.server_id.and_then(|id| found.member(id)).is_some_and(|own| own.role() == "observer");
     let found = if observes { found.with_proven_quorum() } else { found };
+    // With leaderServes=no, the leader replies like a server without a quorum.
     let cluster = if cfg.member.leader_serves { found } else { found.with_silent_leader() };
     Ok(Probed { cluster, obstacles, tls })
 }
@@ -111,18 +113,8 @@ fn standalone(id: ServerId) -> Ensemble {
 }
 
 /// Prints the table or JSON. Exit code 0 if every member serves and only one leads, else 1.
-/// `diverged` is known only to a caller that has read the members' data directories.
-pub(crate) fn print(
-    cluster: &Cluster,
-    json: bool,
-    diverged: &[ServerId],
-    obstacles: &[Obstacle],
-) -> ExitCode {
-    table::print(&if json {
-        as_json(cluster, diverged, obstacles)
-    } else {
-        as_text(cluster, diverged, obstacles)
-    });
+pub(crate) fn print(cluster: &Cluster, json: bool, obstacles: &[Obstacle]) -> ExitCode {
+    table::print(&if json { as_json(cluster, obstacles) } else { as_text(cluster, obstacles) });
     if is_healthy(cluster) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -150,7 +142,7 @@ pub(crate) fn address(member: &MemberStatus) -> String {
     member.target.address.as_ref().map_or_else(|| member.target.host.clone(), ToString::to_string)
 }
 
-fn as_text(cluster: &Cluster, diverged: &[ServerId], obstacles: &[Obstacle]) -> String {
+fn as_text(cluster: &Cluster, obstacles: &[Obstacle]) -> String {
     let row = |member: &MemberStatus| {
         let cell = |text: fn(&Serving) -> String| member.serving().map_or("-".to_owned(), text);
         [
@@ -173,9 +165,8 @@ fn as_text(cluster: &Cluster, diverged: &[ServerId], obstacles: &[Obstacle]) -> 
             .then_some("it runs, but has no quorum or is still starting");
         let is_wrongly_standalone = member.role() == "standalone" && !is_standalone(cluster);
         let standalone = is_wrongly_standalone.then_some("it runs standalone, and takes writes that the others never see. Stop it, and restore its server lines");
-        let divergence = diverged.contains(&member.target.id).then_some(DIVERGED);
         let reason = cluster.reasons.get(&member.target.id).map(String::as_str);
-        if let Some(problem) = standalone.or(divergence).or(member.problem()).or(reason).or(not_serving) {
+        if let Some(problem) = standalone.or(member.problem()).or(reason).or(not_serving) {
             text += &format!("Server {}: {problem}\n", member.target.id);
         }
     }
@@ -232,13 +223,11 @@ struct MemberJson<'a> {
     lag: Option<u64>,
 }
 
-fn as_json(cluster: &Cluster, diverged: &[ServerId], obstacles: &[Obstacle]) -> String {
+fn as_json(cluster: &Cluster, obstacles: &[Obstacle]) -> String {
     let sentences = sentences(obstacles);
     let members = cluster.members.iter().map(|member| {
         let (id, mut state) = (member.target.id, state_json(&member.state));
-        if diverged.contains(&id) {
-            state.error = Some(DIVERGED);
-        } else if let Some(reason) = cluster.reasons.get(&id) {
+        if let Some(reason) = cluster.reasons.get(&id) {
             state.error = Some(reason);
         }
         let own = sentences.iter().filter(|(server, _)| *server == id);

@@ -38,7 +38,7 @@ pub(crate) fn run_cluster(
         print(&named, json);
         Err(error)
     })?;
-    Ok(cluster_status::print(&cluster, json, &[], &obstacles))
+    Ok(cluster_status::print(&cluster, json, &obstacles))
 }
 
 /// Queries the named servers. Their real ids are unknown, so they are numbered in the order of `--server`.

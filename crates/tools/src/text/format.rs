@@ -1,6 +1,6 @@
 //! The choice between text and JSON, which is the same for every command.
 
-use crate::connection::variable;
+use crate::connection::option_variable;
 use clap::{Args, ValueEnum};
 use std::{io::Write, sync::LazyLock};
 
@@ -21,7 +21,7 @@ pub(crate) struct FormatOption {
 }
 
 static IS_JSON_BY_DEFAULT: LazyLock<bool> = LazyLock::new(|| {
-    let Some(value) = variable("ZKFAST_OUTPUT") else { return false };
+    let Some(value) = option_variable("ZKFAST_OUTPUT") else { return false };
     if value != "json" && value != "text" {
         let _ = writeln!(
             std::io::stderr(),

@@ -20,9 +20,8 @@ use crate::shell::{
 use std::{
     thread,
     time::{Duration, Instant},
-    vec,
 };
-use zkfast_client::{ClientError, Response, Visit, Walk, WalkOptions, path};
+use zkfast_client::{ClientError, Visit, Walk, WalkOptions, path};
 use zkfast_wire::{
     ErrorCode, Request, SessionId, Stat, Zxid,
     request::{PathVersion, PathWatch},
@@ -59,7 +58,7 @@ pub(super) struct Deletion {
     busy_since: Instant,
     visited: usize,
     /// Whether the tree accepted creates while the locks were observed. `None` until this walk needs to know.
-    observed: Option<TreeRoom>,
+    tree_room: Option<TreeRoom>,
     waiting: WaitingParents,
     /// The matches of this walk that are not deleted.
     undeleted: u64,
@@ -74,13 +73,13 @@ impl Deletion {
     pub(super) fn begin(shell: &Shell, root: &str) -> Result<Self, CommandError> {
         let advice = UndoAdvice::begin(shell, root)?;
         Ok(Self {
-            idle_since: advice.before,
+            idle_since: advice.zxid_before,
             advice,
             ancestors: Vec::new(),
             batch: Vec::new(),
             busy_since: Instant::now(),
             visited: 0,
-            observed: None,
+            tree_room: None,
             waiting: WaitingParents::default(),
             undeleted: 0,
             deleted: 0,
@@ -101,10 +100,10 @@ impl Deletion {
         let (mut boundary, mut last_old) = (AgeBoundary::new(old_until_ms), None);
         for _ in 0..2 {
             let mut walk = Walk::without_names(root, WalkOptions { depth_max, ..WalkOptions::default() });
-            while let Some(visit) = shell.step(&mut walk)? {
+            while let Some(visit) = shell.next_node(&mut walk)? {
                 match visit.node {
                     // A server stamps /zookeeper/config at its start, without a transaction.
-                    Ok(_) if is_system(shell, &visit.path) => {}
+                    Ok(_) if is_root_or_system(shell, &visit.path) => {}
                     Ok(node) => boundary.add(&node.stat),
                     // The later walk, which deletes, reports this error.
                     Err(ClientError::Refused(_)) => {}
@@ -126,9 +125,9 @@ impl Deletion {
     pub(super) fn visit(&mut self, shell: &mut Shell, visit: &Visit, matched: Option<Stat>) -> CommandResult {
         self.finish_subtrees(shell, visit.depth)?;
         self.undeleted += u64::from(matched.is_some());
-        let is_system = is_system(shell, &visit.path);
-        let stat =
-            matched.filter(|stat| !is_system && stat.ephemeral_owner == SessionId(0) && self.is_idle(stat));
+        let is_root_or_system = is_root_or_system(shell, &visit.path);
+        let stat = matched
+            .filter(|stat| !is_root_or_system && stat.ephemeral_owner == SessionId(0) && self.is_idle(stat));
         self.ancestors.push(Ancestor {
             candidate: stat.map(|stat| MatchedNode { path: visit.path.clone(), stat }),
             children_left: stat.map_or(0, |stat| stat.num_children),
@@ -163,7 +162,7 @@ impl Deletion {
         if outcome.is_err() && self.visited > 0 {
             text += " The command has not finished. Run it again for the rest.";
         } else if self.waiting.count > 0 {
-            let room = self.observed.unwrap_or(TreeRoom::Full);
+            let room = self.tree_room.unwrap_or(TreeRoom::Full);
             text += &format!(" {}", room.explain(self.waiting.count));
             self.has_failed = true;
         } else if self.undeleted > 0 {
@@ -184,7 +183,7 @@ impl Deletion {
         mut walk: impl FnMut(&mut Shell, &mut Self) -> CommandResult,
     ) -> CommandResult {
         for _ in 0..WALKS_MAX {
-            (self.observed, self.waiting, self.undeleted) = (None, WaitingParents::default(), 0);
+            (self.tree_room, self.waiting, self.undeleted) = (None, WaitingParents::default(), 0);
             let deleted_before = self.deleted;
             match walk(shell, self) {
                 Err(CommandError::Reported) => self.has_failed = true,
@@ -192,7 +191,8 @@ impl Deletion {
             }
             self.finish_subtrees(shell, 0)?;
             self.delete_batch(shell)?;
-            if self.waiting.count > 0 && parents::probe(shell)? != TreeRoom::Free {
+            // The tree may still be full. Make room by deleting the former parents that are long unused.
+            if self.waiting.count > 0 && parents::probe_tree_room(shell)? != TreeRoom::Free {
                 let mut leaked = self.waiting.take_leaked().into_iter().peekable();
                 while leaked.peek().is_some() {
                     shell.check_interrupt()?;
@@ -215,7 +215,7 @@ impl Deletion {
     /// Whether the node's children have not changed recently. `stat` must precede this command's deletes.
     fn is_idle(&self, stat: &Stat) -> bool {
         // The node has never had a child, and the conditions have already tested its own age.
-        let is_unchanged = stat.pzxid == stat.czxid && stat.czxid <= self.advice.before;
+        let is_unchanged = stat.pzxid == stat.czxid && stat.czxid <= self.advice.zxid_before;
         is_unchanged || stat.pzxid <= self.idle_since
     }
 
@@ -244,10 +244,10 @@ impl Deletion {
 
     fn delete_batch(&mut self, shell: &mut Shell) -> CommandResult {
         let mut batch = std::mem::take(&mut self.batch);
-        if self.observed.is_none() && batch.iter().any(MatchedNode::is_former_parent) {
-            self.observed = Some(parents::observe_locks(shell)?);
+        if self.tree_room.is_none() && batch.iter().any(MatchedNode::is_former_parent) {
+            self.tree_room = Some(parents::observe_locks(shell)?);
         }
-        if self.observed.is_some_and(|room| room != TreeRoom::Free) {
+        if self.tree_room.is_some_and(|room| room != TreeRoom::Free) {
             batch.extract_if(.., |node| node.is_former_parent()).for_each(|node| self.waiting.add(node));
         }
         self.delete_idle(shell, batch)
@@ -263,7 +263,9 @@ impl Deletion {
         let replies = match failed.at(&first.path)? {
             None => vec![Ok(()); batch.len()],
             // One node that has changed fails the whole multi.
-            Some(_) => call_each(shell, &batch, delete).map(|reply| reply?.done()).collect(),
+            Some(_) => {
+                shell.call_all(batch.iter().map(delete)).into_iter().map(|reply| reply?.done()).collect()
+            }
         };
         // The totals must be right even if the list cannot be printed.
         let mut outcome = Ok(());
@@ -273,7 +275,7 @@ impl Deletion {
                     self.deleted += 1;
                     self.deleted_with_data += u64::from(stat.data_length > 0);
                     self.undeleted -= 1;
-                    outcome = outcome.and_then(|()| shell.output.found(path, Some(stat)));
+                    outcome = outcome.and_then(|()| shell.output.print_match(path, Some(stat)));
                 }
                 Err(ClientError::Refused(
                     ErrorCode::NO_NODE | ErrorCode::BAD_VERSION | ErrorCode::NOT_EMPTY,
@@ -304,7 +306,7 @@ impl Deletion {
         let Some(first) = batch.first() else { return Ok(batch) };
         // Sync, because a follower may lag.
         shell.client().sync(&first.path).at(&first.path)?;
-        let replies = call_each(shell, &batch, exists);
+        let replies = shell.call_all(batch.iter().map(exists));
         // The counter rises with each new child, and not with the command's own deletes.
         let key = |stat: &Stat| (stat.czxid, stat.mzxid, counter_of(stat));
         let (mut idle, mut changed) = (Vec::new(), Vec::<String>::new());
@@ -322,22 +324,11 @@ impl Deletion {
     }
 }
 
-/// Sends one request for each node, and then waits for all replies.
-fn call_each(
-    shell: &Shell,
-    nodes: &[MatchedNode],
-    request: fn(&MatchedNode) -> Request<'_>,
-) -> vec::IntoIter<Result<Response, ClientError>> {
-    let mut client = shell.client();
-    let pending = Vec::from_iter(nodes.iter().map(|node| client.submit(request(node))));
-    Vec::from_iter(pending.into_iter().map(|pending| client.wait(pending))).into_iter()
-}
-
 fn exists(node: &MatchedNode) -> Request<'_> {
     Request::Exists(PathWatch { path: node.path.as_str().into(), watch: false })
 }
 
-fn is_system(shell: &Shell, path: &str) -> bool {
+fn is_root_or_system(shell: &Shell, path: &str) -> bool {
     path == "/" || path::relative("/zookeeper", &path::under(&shell.servers.chroot, path)).is_some()
 }
 

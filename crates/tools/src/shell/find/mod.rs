@@ -10,7 +10,7 @@ use super::{
     error::{CommandError, CommandResult},
     signals,
     state::Shell,
-    subtree::survey,
+    subtree::for_each_node,
     syntax::Invocation,
 };
 use conditions::FindConditions;
@@ -34,9 +34,11 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let depth_max = invocation.number("maxdepth", "an unsigned")?;
     let options = WalkOptions { data: conditions.need_data(), depth_max, ..WalkOptions::default() };
     if !invocation.has("delete") {
-        return survey(shell, root, options, |shell, visit, node| match conditions.pass(visit, node) {
-            true => shell.output.found(&visit.path, node.map(|node| &node.stat)),
-            false => Ok(()),
+        return for_each_node(shell, root, options, |shell, visit, node| {
+            match conditions.pass(visit, node) {
+                true => shell.output.print_match(&visit.path, node.map(|node| &node.stat)),
+                false => Ok(()),
+            }
         });
     }
     if conditions.root.is_none() {
@@ -52,7 +54,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
         }
     }
     let walk = |shell: &mut Shell, deletion: &mut Deletion| {
-        survey(shell, root, options.clone(), |shell, visit, node| {
+        for_each_node(shell, root, options.clone(), |shell, visit, node| {
             let matched = node.filter(|_| conditions.pass(visit, node));
             deletion.visit(shell, visit, matched.map(|node| node.stat))
         })

@@ -52,7 +52,7 @@ impl MatchedNode {
     }
 }
 
-/// Whether the server accepts creates, as [`probe`] finds it.
+/// Whether the server accepts creates, as [`probe_tree_room`] finds it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TreeRoom {
     Free,
@@ -81,7 +81,7 @@ impl TreeRoom {
 /// Waits while the locks can show that they are in use. Returns as soon as the server refuses a create.
 pub(super) fn observe_locks(shell: &Shell) -> Result<TreeRoom, CommandError> {
     for _ in 0..OBSERVATION_SECONDS {
-        let room = probe(shell)?;
+        let room = probe_tree_room(shell)?;
         if room != TreeRoom::Free {
             return Ok(room);
         }
@@ -90,10 +90,10 @@ pub(super) fn observe_locks(shell: &Shell) -> Result<TreeRoom, CommandError> {
             thread::sleep(Duration::from_secs(1) / CHECKS_PER_SECOND);
         }
     }
-    probe(shell)
+    probe_tree_room(shell)
 }
 
-pub(super) fn probe(shell: &Shell) -> Result<TreeRoom, CommandError> {
+pub(super) fn probe_tree_room(shell: &Shell) -> Result<TreeRoom, CommandError> {
     let create = CreateMode::Persistent.request(PROBE, None, &[Acl::OPEN]);
     let delete = Request::Delete(PathVersion { path: PROBE.into(), version: -1 });
     let mut client = shell.client();

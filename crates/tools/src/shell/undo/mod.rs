@@ -14,7 +14,7 @@ use super::{
     json::{JsonLine, WriteTotals},
     output::counted,
     state::Shell,
-    writer::{SubtreeWriter, extensions::LeaderExtensions, run, target::NodeChange},
+    writer::{SubtreeWriter, run, target::NodeChange},
 };
 use crate::{
     files::undo::{self, AccidentInverse},
@@ -53,10 +53,10 @@ pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOu
             .output
             .note(&format!("Warning: {server} has not reached {first}. Check that it is the right server."));
     }
-    let extensions = LeaderExtensions::default();
+    let writer = SubtreeWriter::new(shell);
     let identity = ShellIdentity::of(shell);
-    let planner = UndoPlanner { shell, identity, extensions: &extensions, counter_max: request.counter_max };
-    let plan = planner.plan(&inverse)?;
+    let (extensions, counter_max) = (&writer.extensions, request.counter_max);
+    let plan = UndoPlanner { shell, identity, extensions, counter_max }.plan(&inverse)?;
 
     if let Some(clients) = &request.clients {
         print_authors(shell, &inverse, clients)?;
@@ -64,14 +64,14 @@ pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOu
     plan.print(shell, request.detail)?;
     let has_access = print_temporary_access(shell, &plan, request.detail);
     let is_preview = request.mode == UndoMode::Preview;
-    run::check(shell, &plan.writes(), is_preview)?;
+    run::precheck(shell, &plan.writes(), is_preview)?;
     let mut refused = RefusedWrites::new();
     if request.mode == UndoMode::Confirm && !plan.writes().is_empty() {
         confirm(shell, &totals(&plan, &refused))?;
         refused = deleted_meanwhile(shell, request, &plan)?;
     }
     if !is_preview {
-        refused = carry_out(shell, &plan, extensions, refused)?;
+        refused = carry_out(shell, &plan, writer, refused)?;
     }
 
     advise(shell, request, &plan, &refused);
@@ -171,12 +171,10 @@ fn deleted_meanwhile(
 fn carry_out(
     shell: &mut Shell,
     plan: &UndoPlan<'_>,
-    extensions: LeaderExtensions,
+    mut writer: SubtreeWriter,
     outdated: RefusedWrites,
 ) -> Result<RefusedWrites, CommandError> {
     shell.output.flush()?;
-    let mut writer = SubtreeWriter::new(shell);
-    writer.extensions = extensions;
     let mut writes = plan.writes();
     writes.retain(|write| !outdated.contains_key(&write.path));
     writer.refused = Some(outdated);

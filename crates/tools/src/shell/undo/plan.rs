@@ -108,7 +108,7 @@ impl UndoPlan<'_> {
                 sequence::warn_above_limit(shell, path, counter);
             }
         }
-        if let Some(entry) = self.entries.iter().find(|entry| entry.write.may_step) {
+        if let Some(entry) = self.entries.iter().find(|entry| entry.write.may_raise_in_steps) {
             sequence::warn_of_steps(shell, &entry.write.path);
         }
         Ok(())

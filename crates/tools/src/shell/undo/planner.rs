@@ -9,7 +9,7 @@ use super::plan::{UndoConflict, UndoEntry, UndoPlan};
 use crate::{
     files::{
         replay::PastState,
-        undo::{AccidentInverse, NodeInverse},
+        undo::{AccidentInverse, NodeInverse, is_public},
     },
     shell::{
         error::{AtPath, CommandError, CommandResult},
@@ -26,7 +26,6 @@ use crate::{
 };
 use std::collections::{HashMap, HashSet};
 use zkfast_client::{ClientError, CreateMode, path};
-use zkfast_tree::acl::allowed;
 use zkfast_wire::{Acl, ErrorCode, Perms, SessionId, Stat};
 
 /// A znode on the server.
@@ -104,10 +103,11 @@ impl<'a> PlannedZnode<'a> {
     ) -> Self {
         let target = inverse.target.as_ref().or(logged.as_ref());
         let data = target.and_then(|target| target.data.as_deref());
-        let final_state = if let LiveZnode::Unfinished(_) = live { inverse.before.as_ref() } else { target };
+        let final_state =
+            if let LiveZnode::Unfinished(_) = live { inverse.without_accident.as_ref() } else { target };
         let acl = final_state.map_or(&[][..], |state| &state.acl);
         let mut write = TargetNode::new(path.to_owned(), data, acl, NodeChange::NONE);
-        write.expected = live.stat();
+        write.expected_stat = live.stat();
         if live_acl != acl {
             write.live_acl = live_acl;
         }
@@ -117,7 +117,7 @@ impl<'a> PlannedZnode<'a> {
     }
 
     /// The fields that have changed on the server after the end of the source.
-    fn outdated(&self) -> DataAndAcl {
+    fn changed_after_source(&self) -> DataAndAcl {
         match (self.logged, self.live.stat()) {
             (Some(logged), Some(live)) if logged.stat.czxid == live.czxid => DataAndAcl {
                 data: logged.stat.mzxid != live.mzxid,
@@ -129,14 +129,14 @@ impl<'a> PlannedZnode<'a> {
 
     fn change(&self) -> NodeChange {
         let differs = DataAndAcl::differing(self.logged, &self.inverse.target);
-        let outdated = self.outdated();
+        let outdated = self.changed_after_source();
         let data = differs.data && !outdated.data;
         let acl = differs.acl && !outdated.acl;
         match (&self.inverse.target, self.live) {
             (Some(target), LiveZnode::Missing) if data => {
                 target.mode.map_or(NodeChange::NONE, NodeChange::Create)
             }
-            (Some(_), LiveZnode::Unfinished(_)) => NodeChange::Finish { data },
+            (Some(_), LiveZnode::Unfinished(_)) => NodeChange::FinalizeAcl { data },
             (Some(_), LiveZnode::Present(_)) => NodeChange::Update { data, acl },
             (None, LiveZnode::Present(_) | LiveZnode::Unfinished(_)) if data && acl => NodeChange::Delete,
             _ => NodeChange::NONE,
@@ -144,14 +144,15 @@ impl<'a> PlannedZnode<'a> {
     }
 
     fn conflict(&self) -> Option<UndoConflict> {
-        let NodeInverse { before, after, target, .. } = self.inverse;
+        let NodeInverse { without_accident: before, with_accident: after, target, .. } = self.inverse;
+        // A field has a conflict if the accident has changed it, and a later write has changed it again.
         let damaged = DataAndAcl::differing(before, after);
         let newer = DataAndAcl::differing(before, target);
-        let outdated = self.outdated();
+        let outdated = self.changed_after_source();
         let data = damaged.data && (newer.data || outdated.data);
         let acl = damaged.acl && (newer.acl || outdated.acl);
         match self.live {
-            _ if self.inverse.is_only_parent => None,
+            _ if self.inverse.is_needed_only_as_parent => None,
             LiveZnode::Unreadable => before.is_some().then_some(UndoConflict::Unreadable),
             LiveZnode::Missing => (before.is_some() && (data || acl)).then_some(UndoConflict::Deleted),
             LiveZnode::Present(_) => (data || acl).then_some(UndoConflict::Changed { data, acl }),
@@ -162,7 +163,6 @@ impl<'a> PlannedZnode<'a> {
     /// Whether the old ACL would publish a protected value that stays in place of the old one.
     fn publishes_later_data(&self) -> bool {
         let UndoEntry { write, conflict, .. } = &self.entry;
-        let is_public = |acl: &[Acl<'_>]| allowed(acl, Perms::READ.or(Perms::ADMIN), &[]);
         matches!(conflict, Some(UndoConflict::Changed { data: true, .. }))
             && write.change != NodeChange::NONE
             && is_public(write.acl)
@@ -200,8 +200,8 @@ impl<'a> PlannedZnode<'a> {
 
     fn count_created_child(&mut self, child: &str) {
         // A number that the counter never reached, such as a Unix time, is no sequence number.
-        let reached = self.inverse.any_deleted_counter.max(self.counter_in_source());
-        let next_number = sequence::counter_after(child).filter(|counter| *counter <= reached);
+        let reached = self.inverse.highest_deleted_counter.max(self.counter_in_source());
+        let next_number = sequence::counter_after_name(child).filter(|counter| *counter <= reached);
         self.children.created += 1;
         self.children.next_number = self.children.next_number.max(next_number.unwrap_or(0));
     }
@@ -210,14 +210,16 @@ impl<'a> PlannedZnode<'a> {
     fn wanted_counter(&self) -> u32 {
         let ChildWrites { created, next_number, .. } = self.children;
         if next_number > 0 {
-            return next_number.max(self.inverse.any_deleted_counter);
+            return next_number.max(self.inverse.highest_deleted_counter);
         }
         let Some(target) = &self.inverse.target else { return 0 };
         // The server would delete an empty container with a raised counter.
-        let needs_children = target.mode == Some(CreateMode::Container) || self.inverse.is_only_parent;
+        let needs_children =
+            target.mode == Some(CreateMode::Container) || self.inverse.is_needed_only_as_parent;
         let is_unused = needs_children && created == 0;
-        let is_restored =
-            self.inverse.before.is_some() && self.takes_children() && self.live != LiveZnode::Unreadable;
+        let is_restored = self.inverse.without_accident.is_some()
+            && self.takes_children()
+            && self.live != LiveZnode::Unreadable;
         let is_reached = self.live_counter() + created >= self.inverse.deleted_counter;
         if is_restored && !is_unused && !is_reached { self.inverse.deleted_counter } else { 0 }
     }
@@ -275,17 +277,20 @@ impl UndoPlanner<'_> {
 
     /// Whether `acl` is one of the temporary ACLs that an interrupted undo of this znode leaves.
     fn is_unfinished(&self, inverse: &NodeInverse, acl: &[Acl<'static>], stat: &Stat) -> bool {
-        let Some(before) = &inverse.before else { return false };
-        let first_aversion = inverse.after.as_ref().map_or(0, |after| after.stat.aversion.wrapping_add(1));
-        let is_extended = |saved: &[Acl<'static>]| self.identity.has_extended(self.shell, saved, acl);
+        let Some(before) = &inverse.without_accident else { return false };
+        // That ACL is the first after the accident. It is the old one or an interim one (`WriteOrder`), with
+        // or without this login's temporary entry.
+        let first_aversion =
+            inverse.with_accident.as_ref().map_or(0, |after| after.stat.aversion.wrapping_add(1));
+        let is_extended = |saved: &[Acl<'static>]| self.identity.is_temporary_acl(self.shell, saved, acl);
         let is_interim = |after: &[Acl<'static>]| {
             let interim = without_new_readers(&before.acl, after);
             *interim != *before.acl && (interim == acl || is_extended(&interim))
         };
         stat.aversion == first_aversion
-            && DataAndAcl::differing(&inverse.before, &inverse.after).acl
+            && DataAndAcl::differing(&inverse.without_accident, &inverse.with_accident).acl
             && (is_extended(&before.acl)
-                || inverse.after.as_ref().is_some_and(|after| is_interim(&after.acl)))
+                || inverse.with_accident.as_ref().is_some_and(|after| is_interim(&after.acl)))
     }
 
     /// Visits parents first, because each child's create carries the counter that its parent must have.
@@ -306,20 +311,21 @@ impl UndoPlanner<'_> {
         }
         let write = &znode.entry.write;
         let is_reached_by_creates = live + znode.children.created >= wanted;
-        if is_reached_by_creates && !write.may_raise(self.shell, &self.identity) {
+        if is_reached_by_creates && !write.may_raise_counter(self.shell, &self.identity) {
             return Ok(());
         }
-        let has_extra_entry = matches!(znode.live, LiveZnode::Unfinished(_));
-        let is_admin = has_extra_entry
+        let has_temporary_entry = matches!(znode.live, LiveZnode::Unfinished(_));
+        // One transaction can raise the counter only with ADMIN on the znode, and under a zkfast leader.
+        let is_admin = has_temporary_entry
             || znode.is_created()
-            || self.identity.lacks(self.shell, write.acl, Perms::ADMIN).is_none();
+            || self.identity.missing_perms(self.shell, write.acl, Perms::ADMIN).is_none();
         let takes_steps = !is_admin || !self.extensions.are_present(self.shell)?;
         let limit = self.counter_max.unwrap_or(if takes_steps { sequence::COUNTER_MAX } else { u32::MAX });
         let choices = [wanted, znode.children.next_number];
         let counter = choices.into_iter().find(|counter| (live + 1..=limit).contains(counter));
         znode.entry.counter_above_limit = (wanted > limit).then_some(wanted);
         znode.entry.write.counter = counter.unwrap_or(0);
-        znode.entry.write.may_step = takes_steps && counter.is_some();
+        znode.entry.write.may_raise_in_steps = takes_steps && counter.is_some();
         Ok(())
     }
 
@@ -327,14 +333,14 @@ impl UndoPlanner<'_> {
     fn require_access(&self, znodes: &[PlannedZnode<'_>]) -> CommandResult {
         for znode in znodes.iter().rev() {
             let Some(logged) = znode.logged else { continue };
-            if znode.live != LiveZnode::Unreadable && znode.outdated().acl {
+            if znode.live != LiveZnode::Unreadable && znode.changed_after_source().acl {
                 continue;
             }
             let needs = match znode.entry.write.change {
                 NodeChange::Update { acl: true, .. } => Perms::ADMIN,
-                _ => znode.entry.write.needs(),
+                _ => znode.entry.write.needed_perms(),
             };
-            let Some(lacking) = self.identity.lacks(self.shell, &logged.acl, needs) else { continue };
+            let Some(lacking) = self.identity.missing_perms(self.shell, &logged.acl, needs) else { continue };
             if self.skips_acls(znode.path, &logged.acl) {
                 break;
             }
@@ -346,7 +352,7 @@ impl UndoPlanner<'_> {
     /// Whether the server runs with skipACL, which is the usual remedy for a bad setAcl. The probe is a
     /// setAcl with the impossible version -2. Such a server replies BadVersion instead of NoAuth.
     fn skips_acls(&self, path: &str, acl: &[Acl<'_>]) -> bool {
-        self.identity.lacks(self.shell, acl, Perms::ADMIN).is_some()
+        self.identity.missing_perms(self.shell, acl, Perms::ADMIN).is_some()
             && self.shell.client().set_acl(path, acl, -2) == Err(ClientError::Refused(ErrorCode::BAD_VERSION))
     }
 }
@@ -394,13 +400,13 @@ fn count_children(znodes: &mut [PlannedZnode<'_>]) {
         let keeps_children = created > 0 || znode.live.stat().is_some_and(|stat| stat.num_children > deleted);
         let write = &mut znode.entry.write;
         if created > 0 {
-            write.for_children = Perms::CREATE;
+            write.perms_for_children = Perms::CREATE;
         }
         if deleted > 0 {
-            write.for_children = write.for_children.or(Perms::DELETE);
+            write.perms_for_children = write.perms_for_children.or(Perms::DELETE);
         }
         match write.change {
-            NodeChange::Create(_) if znode.inverse.is_only_parent && created == 0 => {
+            NodeChange::Create(_) if znode.inverse.is_needed_only_as_parent && created == 0 => {
                 write.change = NodeChange::NONE
             }
             NodeChange::Delete if keeps_children => znode.skip(UndoConflict::Children),
@@ -411,7 +417,7 @@ fn count_children(znodes: &mut [PlannedZnode<'_>]) {
         match change {
             NodeChange::Create(_) => znodes[parent].count_created_child(path),
             NodeChange::Delete => znodes[parent].children.deleted += 1,
-            NodeChange::Update { .. } | NodeChange::Finish { .. } => {}
+            NodeChange::Update { .. } | NodeChange::FinalizeAcl { .. } => {}
         }
     }
 }
@@ -423,7 +429,7 @@ fn assert_invariants(znodes: &[PlannedZnode<'_>]) {
         assert!(znode.parent.is_none_or(|parent| parent < index), "{path} precedes its parent");
         assert!(write.counter == 0 || write.counter > znode.live_counter(), "{path} lowers its counter");
         if !znode.is_created() {
-            let is_checked = write.change == NodeChange::NONE || write.expected.is_some();
+            let is_checked = write.change == NodeChange::NONE || write.expected_stat.is_some();
             assert!(is_checked, "{path} is changed regardless of its version");
         } else if let Some(parent) = znode.parent.map(|parent| &znodes[parent]) {
             let is_kept = parent.entry.write.change != NodeChange::Delete;

@@ -112,7 +112,7 @@ impl<'a> UndoRequest<'a> {
                 true => OverwrittenNodes::All,
                 false => OverwrittenNodes::Named(named.collect()),
             },
-            counter_max: sequence::named_limit(invocation)?,
+            counter_max: sequence::counter_max_option(invocation)?,
             clients: None,
             detail: if is_preview { PlanDetail::Writes } else { PlanDetail::Conflicts },
             mode: if is_preview { UndoMode::Preview } else { UndoMode::Write },

@@ -19,7 +19,7 @@ pub(super) struct BatchedNode {
     /// 0 leaves the counter as it is.
     pub(super) counter: u32,
     /// The counter may be raised by one create and delete for each number, if one transaction cannot do it.
-    pub(super) may_step: bool,
+    pub(super) may_raise_in_steps: bool,
 }
 
 impl BatchedNode {
@@ -42,6 +42,8 @@ impl BatchedNode {
 /// Whether `node` fits into `batch`, which begins with a parent whose counter is raised.
 pub(super) fn fits(batch: &[BatchedNode], node: &BatchedNode, chroot: &str) -> bool {
     let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return false };
+    // The server removes an empty container with a raised counter, so its first child may exceed the usual
+    // size.
     let fills_container = last.is_new_container() && last.counter > 0 && node.parent() == Some(&last.path);
     let bytes_max = if fills_container { EXTENDED_BYTES_MAX } else { BYTES_MAX };
     let bytes: usize = batch.iter().chain([node]).map(|node| node.bytes(chroot)).sum();
@@ -69,7 +71,7 @@ pub(super) fn parts(batch: &[BatchedNode]) -> Vec<(usize, Request<'_>)> {
             parts.push((index, creation.request(&node.path, counter)));
         }
         if node.counter > 0 && created_children(later, &node.path) == 0 {
-            parts.extend(sequence::jump(&node.path, node.counter).map(|part| (index, part)));
+            parts.extend(sequence::raise_at_once(&node.path, node.counter).map(|part| (index, part)));
         }
     }
     parts

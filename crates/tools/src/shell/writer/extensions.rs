@@ -49,7 +49,7 @@ pub(super) struct NodeCreation {
     pub(super) data: Option<Vec<u8>>,
     pub(super) acl: Vec<Acl<'static>>,
     /// The ACL includes the temporary entry for this login.
-    pub(super) has_extra_entry: bool,
+    pub(super) has_temporary_entry: bool,
     /// If above 0, the create raises its parent's sequence counter to at least this value.
     pub(super) parent_counter: u32,
 }

@@ -1,9 +1,9 @@
 //! Writes a subtree with pipelined requests, for `import`, `restore` and `undo`.
 //!
 //! A parent's sequence counter is raised before any child is visible (`counter_batch.rs`). The parent gets
-//! its final ACL after its children exist. If that ACL would forbid these writes, it has an *extra entry* for
-//! this client's login until then. No other client ever has more permissions than the final ACL gives it, and
-//! none reads a value under the wrong ACL (`WriteOrder` in `target.rs`).
+//! its final ACL after its children exist. If that ACL would forbid these writes, it has a *temporary entry*
+//! for this client's login until then. No other client ever has more permissions than the final ACL gives it,
+//! and none reads a value under the wrong ACL (`WriteOrder` in `target.rs`).
 
 mod counter_batch;
 pub(super) mod extensions;
@@ -84,6 +84,7 @@ enum WriteKind {
     Create,
     Data,
     Acl,
+    /// The final ACL or the delete, which is the node's last write.
     Last,
 }
 
@@ -104,15 +105,15 @@ pub(super) struct SubtreeWriter {
     /// Unfinished ancestors of the current node, from the root.
     ancestors: Vec<UnfinishedParent>,
     /// Unfinished parents whose children have all been submitted.
-    submitted: Vec<UnfinishedParent>,
-    /// The paths that may have the extra entry, or an interim ACL, on the server.
-    with_extra_entry: BTreeSet<String>,
+    ready_parents: Vec<UnfinishedParent>,
+    /// The paths that may have the temporary entry, or an interim ACL, on the server.
+    with_temporary_entry: BTreeSet<String>,
     /// The paths whose final ACL must wait, because it would reveal the data that is to be replaced.
     with_old_data: BTreeSet<String>,
     in_flight: VecDeque<WriteInFlight>,
     in_flight_bytes: usize,
     /// The number of nodes whose data the server has acknowledged.
-    pub(super) written: u64,
+    pub(super) written_count: u64,
     /// If set, it receives the nodes that another client has changed first, or that exceed a quota. Otherwise
     /// such a node is an error.
     pub(super) refused: Option<BTreeMap<String, ErrorCode>>,
@@ -120,9 +121,8 @@ pub(super) struct SubtreeWriter {
 
 /// Unlike exists, getACL works with the admin permission alone.
 pub(super) fn read_acls<'p>(shell: &Shell, paths: impl Iterator<Item = &'p str>) -> Vec<AclReply> {
-    let mut client = shell.client();
-    let pending = Vec::from_iter(paths.map(|path| client.submit(Request::GetAcl(path.into()))));
-    pending.into_iter().map(|read| client.wait(read)?.acl()).collect()
+    let replies = shell.call_all(paths.map(|path| Request::GetAcl(path.into())));
+    replies.into_iter().map(|reply| reply?.acl()).collect()
 }
 
 /// Fails if the parent of `root` is missing. A parent that may not be read may still take children.
@@ -153,7 +153,8 @@ impl SubtreeWriter {
     /// As [`Self::write`], but leaves out the changes that a version check would not stop: versions restart
     /// in a new node, and a delete ignores the ACL's version.
     fn write_unless_replaced(&mut self, shell: &Shell, nodes: &[&TargetNode<'_>]) -> CommandResult {
-        let expected = |node: &TargetNode<'_>| node.expected.filter(|_| node.change != NodeChange::NONE);
+        let expected = |node: &TargetNode<'_>| node.expected_stat.filter(|_| node.change != NodeChange::NONE);
+        // Read each node that has a planned change and an expected stat once more.
         let guarded = nodes.iter().filter(|node| expected(node).is_some());
         let mut replies = read_acls(shell, guarded.map(|node| &*node.path)).into_iter();
         for &node in nodes {
@@ -167,7 +168,8 @@ impl SubtreeWriter {
                 }
             };
             if is_replaced {
-                self.record(&node.path, Err(CommandError::refused(ErrorCode::BAD_VERSION, &node.path)))?;
+                let refusal = CommandError::refused(ErrorCode::BAD_VERSION, &node.path);
+                self.collect_refusal(&node.path, Err(refusal))?;
                 self.write(shell, &TargetNode { change: NodeChange::NONE, ..node.clone() })?;
             } else {
                 self.write(shell, node)?;
@@ -181,40 +183,41 @@ impl SubtreeWriter {
         let path = &node.path;
         while let Some(parent) = self.ancestors.pop_if(|parent| path::relative(&parent.path, path).is_none())
         {
-            self.submitted.push(parent);
+            self.ready_parents.push(parent);
         }
-        let in_flight = self.in_flight.len() + self.submitted.len();
+        let in_flight = self.in_flight.len() + self.ready_parents.len();
         let is_full = in_flight >= BATCH_NODES || self.in_flight_bytes >= BATCH_BYTES;
         // A container must not be sent without its first child.
         let is_create = matches!(node.change, NodeChange::Create(_));
         let fills_container = is_create && self.batch.last().is_some_and(BatchedNode::is_new_container);
         if is_full && !fills_container {
             shell.check_interrupt()?;
-            self.finish_submitted(shell)?;
+            self.finish_ready_parents(shell)?;
         }
         shell.client().wait_connected(Duration::ZERO).at(path)?;
         self.in_flight_bytes += node.data.map_or(0, <[u8]>::len);
-        let (order, extra) = node.plan_writes(shell, &self.identity)?;
+        let (order, temporary) = node.plan_writes(shell, &self.identity)?;
         let creation = if let NodeChange::Create(mode) = node.change {
-            let has_extra_entry = !extra.is_empty();
-            if has_extra_entry {
-                self.finish_with(path, LaterWrite::FinalAcl(node.acl.to_vec(), 0));
+            let has_temporary_entry = !temporary.is_empty();
+            if has_temporary_entry {
+                self.write_after_children(path, LaterWrite::FinalAcl(node.acl.to_vec(), 0));
             }
-            let (data, acl) = (node.data.map(<[u8]>::to_vec), [node.acl, &extra].concat());
-            Some(NodeCreation { mode, data, acl, has_extra_entry, parent_counter: node.parent_counter })
+            let (data, acl) = (node.data.map(<[u8]>::to_vec), [node.acl, &temporary].concat());
+            Some(NodeCreation { mode, data, acl, has_temporary_entry, parent_counter: node.parent_counter })
         } else {
-            self.change_existing(shell, node, &order, &extra)?;
+            self.change_existing(shell, node, &order, &temporary)?;
             None
         };
         if creation.is_none() && node.counter == 0 {
             return Ok(());
         }
-        let TargetNode { counter, may_step, .. } = *node;
-        self.create_and_raise(shell, BatchedNode { path: path.clone(), creation, counter, may_step })
+        let TargetNode { counter, may_raise_in_steps, .. } = *node;
+        let batched = BatchedNode { path: path.clone(), creation, counter, may_raise_in_steps };
+        self.create_and_raise(shell, batched)
     }
 
     /// Schedules a write for the time when the node's children have been written.
-    fn finish_with(&mut self, path: &str, last: LaterWrite) {
+    fn write_after_children(&mut self, path: &str, last: LaterWrite) {
         self.ancestors.push(UnfinishedParent { path: path.to_owned(), last });
     }
 
@@ -223,28 +226,30 @@ impl SubtreeWriter {
         shell: &Shell,
         node: &TargetNode<'_>,
         order: &WriteOrder,
-        extra: &[Acl<'static>],
+        temporary: &[Acl<'static>],
     ) -> CommandResult {
         let path = &node.path;
         let is_large = node.sets_data() && node.data.is_some_and(|data| data.len() > EXTENDED_BYTES_MAX);
-        let precondition = match node.expected {
+        let precondition = match node.expected_stat {
             None => Precondition::Version(-1),
             Some(stat) if !is_large && self.extensions.are_present(shell)? => Precondition::Incarnation(stat),
             Some(stat) => Precondition::Version(stat.version),
         };
         if node.change == NodeChange::Delete {
-            self.finish_with(path, LaterWrite::Delete(precondition));
+            self.write_after_children(path, LaterWrite::Delete(precondition));
             return Ok(());
         }
-        let aversion = node.expected.map_or(-1, |stat| stat.aversion);
+        let aversion = node.expected_stat.map_or(-1, |stat| stat.aversion);
+        // The ACL version that the final setAcl requires. `None` if the node's first ACL is already its final
+        // one.
         let final_aversion = match node.change {
-            NodeChange::Finish { .. } => Some(aversion),
-            _ if extra.is_empty() && !matches!(order, WriteOrder::Interim(_)) => None,
-            _ => Some(node.expected.map_or(-1, |_| aversion.wrapping_add(1))),
+            NodeChange::FinalizeAcl { .. } => Some(aversion),
+            _ if temporary.is_empty() && !matches!(order, WriteOrder::Interim(_)) => None,
+            _ => Some(node.expected_stat.map_or(-1, |_| aversion.wrapping_add(1))),
         };
         if let Some(version) = final_aversion {
-            self.with_extra_entry.insert(path.clone());
-            self.finish_with(path, LaterWrite::FinalAcl(node.acl.to_vec(), version));
+            self.with_temporary_entry.insert(path.clone());
+            self.write_after_children(path, LaterWrite::FinalAcl(node.acl.to_vec(), version));
             if node.sets_data() && node.adds_readers() {
                 self.with_old_data.insert(path.clone());
             }
@@ -252,17 +257,21 @@ impl SubtreeWriter {
         let sets_acl = matches!(node.change, NodeChange::Update { acl: true, .. });
         let first_acl = if let WriteOrder::Interim(interim) = order { interim } else { node.acl };
         let is_data_first = !sets_acl || matches!(order, WriteOrder::DataFirst);
-        let may_read = |acl: &[Acl<'_>]| self.identity.lacks(shell, acl, Perms::READ).is_none();
+        let may_read = |acl: &[Acl<'_>]| self.identity.missing_perms(shell, acl, Perms::READ).is_none();
         // The check of the incarnation needs READ.
         let may_check = || {
-            if is_data_first { may_read(&node.live_acl) } else { !extra.is_empty() || may_read(first_acl) }
+            if is_data_first {
+                may_read(&node.live_acl)
+            } else {
+                !temporary.is_empty() || may_read(first_acl)
+            }
         };
         let precondition = match precondition {
             Precondition::Incarnation(stat) if !may_check() => Precondition::Version(stat.version),
             unchanged => unchanged,
         };
         let mut writes = [
-            sets_acl.then(|| LaterWrite::Acl([first_acl, extra].concat(), aversion)),
+            sets_acl.then(|| LaterWrite::Acl([first_acl, temporary].concat(), aversion)),
             node.sets_data().then(|| LaterWrite::Data(node.data.map(<[u8]>::to_vec), precondition)),
         ];
         if is_data_first {
@@ -273,7 +282,7 @@ impl SubtreeWriter {
             self.submit(shell, path, first, writes.next());
         }
         // The writes of the children may need the new ACL.
-        let is_awaited = sets_acl && is_data_first && node.needs_for_children() != Perms(0);
+        let is_awaited = sets_acl && is_data_first && node.child_write_perms() != Perms(0);
         if is_awaited { self.await_replies(shell) } else { Ok(()) }
     }
 
@@ -303,8 +312,8 @@ impl SubtreeWriter {
             true => Request::Multi(vec![creation.request(path, creation.parent_counter)]),
             false => creation.request(path, 0),
         };
-        if creation.has_extra_entry {
-            self.with_extra_entry.insert(path.to_owned());
+        if creation.has_temporary_entry {
+            self.with_temporary_entry.insert(path.to_owned());
         }
         let (pending, kind) = (shell.client().submit(request), WriteKind::Create);
         self.in_flight.push_back(WriteInFlight { path: path.to_owned(), pending, kind, next: None });
@@ -327,7 +336,7 @@ impl SubtreeWriter {
                 break;
             }
             let node = &mut batch[index];
-            self.record(&node.path, Err(CommandError::refused(code, &node.path)))?;
+            self.collect_refusal(&node.path, Err(CommandError::refused(code, &node.path)))?;
             // A parent that another client has created still needs its counter.
             let was_creation = node.creation.take().is_some();
             if !was_creation || code != ErrorCode::NODE_EXISTS || node.counter == 0 {
@@ -356,10 +365,10 @@ impl SubtreeWriter {
         let is_refused = matches!(outcome, Err(ClientError::Refused(_)));
         for node in batch {
             let Some(creation) = &node.creation else { continue };
-            self.written += u64::from(outcome.is_ok());
+            self.written_count += u64::from(outcome.is_ok());
             // After a lost connection, the node may exist.
-            if creation.has_extra_entry && !is_refused {
-                self.with_extra_entry.insert(node.path.clone());
+            if creation.has_temporary_entry && !is_refused {
+                self.with_temporary_entry.insert(node.path.clone());
             }
         }
         outcome.at(&batch[0].path)
@@ -369,7 +378,9 @@ impl SubtreeWriter {
     fn send_singly(&mut self, shell: &Shell, batch: &[BatchedNode]) -> CommandResult {
         let has_extensions = self.extensions.are_present(shell)?;
         // Fail before the parent exists. With a low counter, other clients would take its children's names.
-        if !has_extensions && let Some(node) = batch.iter().find(|node| node.counter > 0 && !node.may_step) {
+        if !has_extensions
+            && let Some(node) = batch.iter().find(|node| node.counter > 0 && !node.may_raise_in_steps)
+        {
             return Err(CommandError::Invalid(format!(
                 "The new leader cannot raise the sequence counter of {} as planned. Stop the clients that \
                  create sequential nodes there before the next run.",
@@ -402,17 +413,17 @@ impl SubtreeWriter {
         self.await_replies(shell)?;
         let path = &node.path;
         if self.extensions.are_present(shell)? {
-            let jump = Request::Multi(sequence::jump(path, counter).into());
+            let jump = Request::Multi(sequence::raise_at_once(path, counter).into());
             match shell.client().call(jump).and_then(|response| response.done()) {
-                Err(ClientError::Refused(ErrorCode::NO_AUTH)) if node.may_step => {}
-                outcome => return self.record(path, outcome.at(path)),
+                Err(ClientError::Refused(ErrorCode::NO_AUTH)) if node.may_raise_in_steps => {}
+                outcome => return self.collect_refusal(path, outcome.at(path)),
             }
         }
-        self.record(path, sequence::raise_in_steps(shell, path, counter))
+        self.collect_refusal(path, sequence::raise_in_steps(shell, path, counter))
     }
 
     /// Moves a refusal that concerns only this node to [`Self::refused`], if that is set.
-    fn record(&mut self, path: &str, outcome: CommandResult) -> CommandResult {
+    fn collect_refusal(&mut self, path: &str, outcome: CommandResult) -> CommandResult {
         let code = outcome.as_ref().err().and_then(CommandError::code);
         match (&mut self.refused, code) {
             (Some(refused), Some(code)) if CONFLICTS.contains(&code) || code == ErrorCode::QUOTA_EXCEEDED => {
@@ -425,14 +436,14 @@ impl SubtreeWriter {
 
     /// Finishes all parents after the last node.
     pub(super) fn finish(&mut self, shell: &Shell) -> CommandResult {
-        self.submitted.extend(self.ancestors.drain(..).rev());
-        self.finish_submitted(shell)?;
+        self.ready_parents.extend(self.ancestors.drain(..).rev());
+        self.finish_ready_parents(shell)?;
         self.await_replies(shell)
     }
 
-    /// After a failure, removes the extra ACL entries as far as the server can be reached.
+    /// After a failure, removes the temporary ACL entries as far as the server can be reached.
     pub(super) fn abandon(&mut self, shell: &Shell) {
-        self.submitted.extend(self.ancestors.drain(..).rev());
+        self.ready_parents.extend(self.ancestors.drain(..).rev());
         // The caller reports the first failure.
         let _ = self.await_replies(shell);
         if shell.client().wait_connected(Duration::ZERO).is_ok() {
@@ -441,20 +452,20 @@ impl SubtreeWriter {
         let _ = self.await_replies(shell);
     }
 
-    /// After an interrupt, removes the extra ACL entries that the next run does not need.
+    /// After an interrupt, removes the temporary ACL entries that the next run does not need.
     fn suspend(&mut self, shell: &Shell) {
         if self.await_replies(shell).is_ok() {
             self.ancestors.clear();
             let is_unwritten =
                 |parent: &str| self.batch.iter().any(|node| path::relative(parent, &node.path).is_some());
-            self.submitted.retain(|parent| !is_unwritten(&parent.path));
+            self.ready_parents.retain(|parent| !is_unwritten(&parent.path));
             self.abandon(shell);
         }
     }
 
-    /// Lists the nodes that keep the extra ACL entry after a failure.
-    pub(super) fn warn_of_extra_entries(&self, shell: &mut Shell) {
-        let paths: String = self.with_extra_entry.iter().map(|path| format!("\n  {path}")).collect();
+    /// Lists the nodes that keep the temporary ACL entry after a failure.
+    pub(super) fn warn_of_temporary_entries(&self, shell: &mut Shell) {
+        let paths: String = self.with_temporary_entry.iter().map(|path| format!("\n  {path}")).collect();
         if !paths.is_empty() {
             shell.output.note(&format!(
                 "Warning: a temporary ACL entry may still let this login administer these nodes, or keep \
@@ -463,7 +474,7 @@ impl SubtreeWriter {
         }
     }
 
-    fn finish_submitted(&mut self, shell: &Shell) -> CommandResult {
+    fn finish_ready_parents(&mut self, shell: &Shell) -> CommandResult {
         // Wait for the children first, because the final ACL may forbid a retry of their writes.
         self.send_batch(shell)?;
         self.await_replies(shell)?;
@@ -472,9 +483,9 @@ impl SubtreeWriter {
     }
 
     fn submit_last_writes(&mut self, shell: &Shell) {
-        for UnfinishedParent { path, last } in mem::take(&mut self.submitted) {
+        for UnfinishedParent { path, last } in mem::take(&mut self.ready_parents) {
             let needs_final_acl =
-                self.with_extra_entry.contains(&path) && !self.with_old_data.contains(&path);
+                self.with_temporary_entry.contains(&path) && !self.with_old_data.contains(&path);
             if matches!(last, LaterWrite::Delete(_)) || needs_final_acl {
                 self.submit(shell, &path, last, None);
             }
@@ -521,20 +532,20 @@ impl SubtreeWriter {
             let done = shell.client().wait(pending).and_then(|response| response.done()).at(&path);
             match (kind, done.as_ref().map_err(CommandError::code)) {
                 (WriteKind::Create | WriteKind::Data, Ok(())) => {
-                    self.written += 1;
+                    self.written_count += 1;
                     self.with_old_data.remove(&path);
                 }
-                // After a refusal, the node does not have the ACL with the extra entry.
+                // After a refusal, the node does not have the ACL with the temporary entry.
                 (WriteKind::Last, Ok(()))
                 | (WriteKind::Create | WriteKind::Acl | WriteKind::Last, Err(Some(_))) => {
-                    self.with_extra_entry.remove(&path);
+                    self.with_temporary_entry.remove(&path);
                 }
                 _ => {}
             }
             if let Some(next) = next.filter(|_| done.is_ok() && outcome.is_ok()) {
                 self.submit(shell, &path, next, None);
             }
-            outcome = outcome.and(self.record(&path, done));
+            outcome = outcome.and(self.collect_refusal(&path, done));
         }
         outcome
     }

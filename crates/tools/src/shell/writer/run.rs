@@ -29,7 +29,7 @@ impl WriteTotals {
             match change {
                 NodeChange::NONE => {}
                 NodeChange::Create(_) => totals.created += 1,
-                NodeChange::Update { .. } | NodeChange::Finish { .. } => totals.changed += 1,
+                NodeChange::Update { .. } | NodeChange::FinalizeAcl { .. } => totals.changed += 1,
                 NodeChange::Delete => totals.deleted += 1,
             }
         }
@@ -77,7 +77,7 @@ pub(crate) fn print_write(shell: &mut Shell, node: &TargetNode<'_>) -> CommandRe
         NodeChange::Create(_) => print("create", None),
         NodeChange::NONE => Ok(()),
         NodeChange::Update { data, acl } => print("change", difference(data, acl)),
-        NodeChange::Finish { data } => print("change", difference(data, true)),
+        NodeChange::FinalizeAcl { data } => print("change", difference(data, true)),
         NodeChange::Delete => print("delete", None),
     }?;
     if node.counter > 0 {
@@ -87,7 +87,7 @@ pub(crate) fn print_write(shell: &mut Shell, node: &TargetNode<'_>) -> CommandRe
 }
 
 /// Fails if the writes need a login or a feature that is missing. A preview only warns of the login.
-pub(crate) fn check(shell: &mut Shell, writes: &[&TargetNode<'_>], is_preview: bool) -> CommandResult {
+pub(crate) fn precheck(shell: &mut Shell, writes: &[&TargetNode<'_>], is_preview: bool) -> CommandResult {
     let identity = ShellIdentity::of(shell);
     let access = writes.iter().try_for_each(|node| node.plan_writes(shell, &identity).map(drop));
     if !is_preview {
@@ -126,7 +126,7 @@ pub(crate) fn apply(
         let outcome = write_all(shell, writer, writes)
             .and_then(|()| subtree::delete_paths(shell, deletions, subtree::DELETE_BATCH, &mut false));
         if let Err(error) = &outcome {
-            // The next run may need the extra ACL entries.
+            // The next run may need the temporary ACL entries.
             if matches!(error, CommandError::Interrupted) {
                 writer.suspend(shell);
             }
@@ -135,7 +135,7 @@ pub(crate) fn apply(
                  first, and use the same login.",
             );
         }
-        writer.warn_of_extra_entries(shell);
+        writer.warn_of_temporary_entries(shell);
         outcome
     })
 }

@@ -1,6 +1,6 @@
 //! The state that `import`, `restore` or `undo` gives one node, and the order and permissions of its writes.
-//! If the final ACL would forbid those writes, the node temporarily gets *extra entries* for this client's
-//! login.
+//! If the final ACL would forbid those writes, the node first gets *temporary entries* for this
+//! client's login.
 
 use crate::shell::{
     error::CommandError,
@@ -32,8 +32,8 @@ pub(crate) enum NodeChange {
         data: bool,
         acl: bool,
     },
-    /// Removes the extra entry that an interrupted run has left in the ACL.
-    Finish {
+    /// Removes the temporary entry that an interrupted run has left in the ACL.
+    FinalizeAcl {
         data: bool,
     },
     Delete,
@@ -83,17 +83,17 @@ pub(crate) struct TargetNode<'a> {
     /// The ACL on the server. It may be empty if that equals `acl`, or is unreadable.
     pub(crate) live_acl: Vec<Acl<'static>>,
     /// The permissions that the writes of its children need on it.
-    pub(crate) for_children: Perms,
+    pub(crate) perms_for_children: Perms,
     /// The lowest number that the next sequential child may get.
     pub(crate) counter: u32,
     /// The counter may be raised by one create and delete for each number, if one transaction cannot do it.
-    pub(crate) may_step: bool,
+    pub(crate) may_raise_in_steps: bool,
     /// If above 0, the create raises its parent's counter to at least this value. The node's name then cannot
     /// collide with a later sequential create, even if another client has replaced the parent meanwhile.
     pub(crate) parent_counter: u32,
     pub(crate) change: NodeChange,
     /// If set, the writes succeed only while the node has the versions in this stat.
-    pub(crate) expected: Option<Stat>,
+    pub(crate) expected_stat: Option<Stat>,
 }
 
 impl<'a> TargetNode<'a> {
@@ -109,12 +109,12 @@ impl<'a> TargetNode<'a> {
             data,
             acl,
             live_acl: Vec::new(),
-            for_children: Perms(0),
+            perms_for_children: Perms(0),
             counter: 0,
-            may_step: false,
+            may_raise_in_steps: false,
             parent_counter: 0,
             change,
-            expected: None,
+            expected_stat: None,
         }
     }
 
@@ -123,9 +123,9 @@ impl<'a> TargetNode<'a> {
     }
 
     /// Whether the final ACL, or a temporary entry, lets this client raise the node's counter.
-    pub(crate) fn may_raise(&self, shell: &Shell, identity: &ShellIdentity) -> bool {
-        identity.lacks(shell, self.acl, RAISE).is_none()
-            || self.sets_acl() && identity.entries(shell).is_some()
+    pub(crate) fn may_raise_counter(&self, shell: &Shell, identity: &ShellIdentity) -> bool {
+        identity.missing_perms(shell, self.acl, RAISE).is_none()
+            || self.sets_acl() && identity.temporary_entries(shell).is_some()
     }
 
     fn sets_acl(&self) -> bool {
@@ -133,13 +133,13 @@ impl<'a> TargetNode<'a> {
     }
 
     /// The permissions that the writes need on this node, apart from setting its ACL.
-    pub(crate) fn needs(&self) -> Perms {
-        let perms = self.needs_for_children();
+    pub(crate) fn needed_perms(&self) -> Perms {
+        let perms = self.child_write_perms();
         if self.sets_data() { perms.or(Perms::WRITE) } else { perms }
     }
 
-    pub(super) fn needs_for_children(&self) -> Perms {
-        if self.counter > 0 { RAISE } else { self.for_children }
+    pub(super) fn child_write_perms(&self) -> Perms {
+        if self.counter > 0 { RAISE } else { self.perms_for_children }
     }
 
     /// Whether its ACL would show the data on the server to further clients.
@@ -148,41 +148,45 @@ impl<'a> TargetNode<'a> {
     }
 
     pub(super) fn sets_data(&self) -> bool {
-        matches!(self.change, NodeChange::Update { data: true, .. } | NodeChange::Finish { data: true })
+        matches!(self.change, NodeChange::Update { data: true, .. } | NodeChange::FinalizeAcl { data: true })
     }
 
-    /// The order of the writes, and the extra entries of their first ACL. Fails if those lack a login.
+    /// The order of the writes, and the temporary entries of their first ACL. Fails if those lack a login.
     pub(crate) fn plan_writes(
         &self,
         shell: &Shell,
         identity: &ShellIdentity,
     ) -> Result<(WriteOrder, Vec<Acl<'static>>), CommandError> {
         let entries = |acl: &[Acl<'static>], needs| {
-            let Some(lacking) = identity.lacks(shell, acl, needs) else { return Ok(Vec::new()) };
+            let Some(lacking) = identity.missing_perms(shell, acl, needs) else { return Ok(Vec::new()) };
             let alternative = ", or as any digest or SASL user, who then gets temporary access";
-            identity.entries(shell).ok_or_else(|| login_needed(shell, &self.path, acl, lacking, alternative))
+            identity
+                .temporary_entries(shell)
+                .ok_or_else(|| login_needed(shell, &self.path, acl, lacking, alternative))
         };
         if !self.sets_acl() {
             return Ok((WriteOrder::AclFirst, Vec::new()));
         }
         if !self.sets_data() {
-            return Ok((WriteOrder::AclFirst, entries(self.acl, self.needs())?));
+            return Ok((WriteOrder::AclFirst, entries(self.acl, self.needed_perms())?));
         }
         let interim = without_new_readers(self.acl, &self.live_acl);
         let adds_readers = interim != self.acl;
         let is_public = allowed(self.acl, Perms::READ, &[]);
+        // The data can be set first if the old ACL has no reader that the new one lacks, and allows the
+        // write.
         let may_write_first = || {
             !self.live_acl.is_empty()
                 && without_new_readers(&self.live_acl, self.acl) == self.live_acl
-                && identity.lacks(shell, &self.live_acl, Perms::WRITE).is_none()
+                && identity.missing_perms(shell, &self.live_acl, Perms::WRITE).is_none()
         };
-        let needs = if adds_readers { self.needs().or(Perms::ADMIN) } else { self.needs() };
+        let needs = if adds_readers { self.needed_perms().or(Perms::ADMIN) } else { self.needed_perms() };
         match entries(&interim, needs) {
-            Ok(extra) if !adds_readers => Ok((WriteOrder::AclFirst, extra)),
-            Ok(extra) if !may_write_first() => Ok((WriteOrder::Interim(interim), extra)),
+            Ok(temporary) if !adds_readers => Ok((WriteOrder::AclFirst, temporary)),
+            Ok(temporary) if !may_write_first() => Ok((WriteOrder::Interim(interim), temporary)),
             // Public data needs no login: the server decides, and it may run with skipACL.
             Err(error) if !is_public && !may_write_first() => Err(error),
-            Ok(_) | Err(_) => Ok((WriteOrder::DataFirst, entries(self.acl, self.needs_for_children())?)),
+            Ok(_) | Err(_) => Ok((WriteOrder::DataFirst, entries(self.acl, self.child_write_perms())?)),
         }
     }
 }
