@@ -153,9 +153,9 @@ pub(crate) fn may_answer(oldest: &OldestRequest) -> Result<(), Wait> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Demand {
     /// A noticeable part of one turn.
-    Walk,
-    /// Several turns, during which old versions are kept.
-    Pieces,
+    OneTurn,
+    /// The reply is built in pieces, and old versions of the tree are kept meanwhile.
+    SeveralTurns,
 }
 
 /// The facts for [`may_run`].
@@ -171,9 +171,9 @@ pub(crate) struct LongReadTurn {
 /// long, and the readers of a changing list share its next version.
 pub(crate) fn may_run(demand: Demand, turn: LongReadTurn) -> Result<(), Wait> {
     match demand {
-        Demand::Walk | Demand::Pieces if turn.is_paused => Err(Wait::LongReads),
-        Demand::Pieces if turn.is_building => Err(Wait::LongList),
-        Demand::Walk | Demand::Pieces => Ok(()),
+        Demand::OneTurn | Demand::SeveralTurns if turn.is_paused => Err(Wait::LongReads),
+        Demand::SeveralTurns if turn.is_building => Err(Wait::LongList),
+        Demand::OneTurn | Demand::SeveralTurns => Ok(()),
     }
 }
 

@@ -14,8 +14,9 @@ use zkfast_wire::{Decoder, Id, OpCode, Request, jute::leading_buffer};
 /// A shorter setWatches is a short read: it costs less than its connection's handshake.
 const FEW_WATCHES_BYTES: usize = 512;
 
-/// The memory of restored watches, as a multiple of their request. It is exact for paths of 7 bytes.
-pub(super) const RESTORED_BYTES_FACTOR: usize = 8;
+/// The memory of the watches that a setWatches registers, as a multiple of the length of the request. It is
+/// exact for paths of 7 bytes, and an overestimate for longer ones.
+pub(super) const SET_WATCHES_MEMORY_FACTOR: usize = 8;
 
 /// The estimate of any reply without its data: the header and a stat, with room to spare for a watch.
 const REPLY_BYTES: usize = 128;
@@ -29,23 +30,25 @@ pub(crate) fn acl_bytes(node: NodeRef<'_>) -> usize {
     node.acl().iter().map(|entry| 3 * size_of::<i32>() + entry.id.scheme.len() + entry.id.id.len()).sum()
 }
 
-/// The time that a read needs. `None` if the read is short, or its list is encoded already.
+/// Whether a long read needs one turn or several. `None` for a short read, which is never postponed for its
+/// length. A list of children that is already encoded in the cache is short too.
 #[cold]
-pub(super) fn of_read(reader: &Reader, replies: &ReplyWriter, op: OpCode, body: &[u8]) -> Option<Demand> {
+pub(super) fn time_needed(reader: &Reader, replies: &ReplyWriter, op: OpCode, body: &[u8]) -> Option<Demand> {
     let large_bytes = bounds::large_message_bytes();
     let (is_long, demand) = match op {
         OpCode::GetChildren | OpCode::GetChildren2 => {
             let node =
                 node_of(reader, body).filter(|node| !replies.has_list(node) && lists::is_long(node))?;
-            (true, if lists::needs_pieces(&node) { Demand::Pieces } else { Demand::Walk })
+            (true, if lists::needs_pieces(&node) { Demand::SeveralTurns } else { Demand::OneTurn })
         }
+        // A count is short only for a znode without children. `short_count` is `None` for a large subtree.
         OpCode::GetAllChildrenNumber => match lists::short_count(&node_of(reader, body)?) {
-            Some(count) => (count > 0, Demand::Walk),
-            None => (true, Demand::Pieces),
+            Some(count) => (count > 0, Demand::OneTurn),
+            None => (true, Demand::SeveralTurns),
         },
-        OpCode::SetWatches | OpCode::SetWatches2 => (body.len() >= FEW_WATCHES_BYTES, Demand::Walk),
+        OpCode::SetWatches | OpCode::SetWatches2 => (body.len() >= FEW_WATCHES_BYTES, Demand::OneTurn),
         OpCode::MultiRead => {
-            (body.len() >= large_bytes || multi_read_bytes(reader, body) >= large_bytes, Demand::Walk)
+            (body.len() >= large_bytes || multi_read_bytes(reader, body) >= large_bytes, Demand::OneTurn)
         }
         OpCode::KEEPER => return keeper::demand(reader, body),
         _ => return None,
@@ -79,7 +82,7 @@ pub(super) fn reply_bytes(
         OpCode::GetAllChildrenNumber => write_bytes + node().map_or(0, count_bytes),
         OpCode::MultiRead => write_bytes + multi_read_bytes(reader, body),
         OpCode::KEEPER => write_bytes + keeper::reply_bytes(reader, body),
-        OpCode::SetWatches | OpCode::SetWatches2 => RESTORED_BYTES_FACTOR * body.len(),
+        OpCode::SetWatches | OpCode::SetWatches2 => SET_WATCHES_MEMORY_FACTOR * body.len(),
         OpCode::WhoAmI => identities.iter().map(|id| id.scheme.len() + id.id.len()).sum(),
         OpCode::GetEphemerals => BARRIER_BYTES,
         _ => 0,
@@ -92,7 +95,8 @@ pub(super) fn list_bytes(node: &NodeRef<'_>) -> usize {
     if lists::needs_pieces(node) {
         return BARRIER_BYTES;
     }
-    // A short first name would spoil the usual estimate, and a read that a write has passed cannot wait.
+    // Measure every name. `lists::estimated_bytes` extrapolates from the first name, and may be far too low.
+    // The reservation must suffice, because a read cannot be postponed once a write has passed it.
     lists::exact_bytes(node) + lists::child_count(node) * NODE_WORK_BYTES
 }
 

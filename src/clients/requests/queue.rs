@@ -81,7 +81,7 @@ impl Core {
         if !(turn.is_paused | turn.is_building) {
             return Ok(());
         }
-        let demand = demand::of_read(&self.reader, &self.replies, op, body);
+        let demand = demand::time_needed(&self.reader, &self.replies, op, body);
         demand.map_or(Ok(()), |demand| gate::may_run(demand, turn))
     }
 

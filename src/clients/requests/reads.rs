@@ -93,7 +93,7 @@ impl LocalReads<'_> {
         if matches!(op, OpCode::SetWatches | OpCode::SetWatches2)
             && body.len() >= bounds::large_message_bytes()
         {
-            self.reserve(connection, demand::RESTORED_BYTES_FACTOR * body.len())?;
+            self.reserve(connection, demand::SET_WATCHES_MEMORY_FACTOR * body.len())?;
         }
         match Request::decode(op, &mut Decoder::new(body)) {
             Ok(request) => self.serve(connection, xid, request),

@@ -48,10 +48,10 @@ fn target<'r>(operation: &'r KeeperOperation<'_>) -> (&'r PathWatch<'r>, Modes) 
     }
 }
 
-/// The time that a Keeper read needs, unless it is short. [`demand::of_read`] calls this.
+/// The time that a Keeper read needs, unless it is short. [`demand::time_needed`] calls this.
 pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Demand> {
     if request.len() >= bounds::large_message_bytes() {
-        return Some(Demand::Walk);
+        return Some(Demand::OneTurn);
     }
     let bytes = |operation: &KeeperOperation<'_>| {
         let (read, modes) = target(operation);
@@ -66,7 +66,7 @@ pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Dema
         })
     };
     let reply_bytes: usize = KeeperRequest::decode(request).ok()?.operations().iter().filter_map(bytes).sum();
-    (reply_bytes >= bounds::large_message_bytes()).then_some(Demand::Walk)
+    (reply_bytes >= bounds::large_message_bytes()).then_some(Demand::OneTurn)
 }
 
 /// The bytes to reserve before a write passes a Keeper read. [`demand::reply_bytes`] calls this.
