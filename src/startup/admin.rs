@@ -1,7 +1,7 @@
 //! Opens the HTTP ports of the AdminServer and the metrics, and connects them to the cores.
 
 use crate::{
-    admin::{Admin, AdminSetup, HttpSecurity, Identify, MetricsTls, Offer, random_secret, start},
+    admin::{Admin, AdminSetup, HttpPort, HttpSecurity, Identify, Offer, random_secret, start},
     clients::{ClientInbox, digest_identities},
     metrics::MetricsRegistry,
     runtime::{inquiry::Inquiry, lanes::Doorbell},
@@ -42,22 +42,24 @@ pub(super) fn serve_http(cfg: &Config, setup: AdminSetup, is_embedded: bool) -> 
     LocalLogin::remove(&cfg.data_dir);
     let (admin, login) = server.as_ref().and_then(|wanted| open_admin_server(cfg, registry, wanted)).unzip();
     let login = login.flatten();
-    // The password goes only to a user's terminal. In a container, which sets this variable, that is the log.
+    // Print the password only on a user's terminal. The container image sets this variable, and a container's
+    // terminal is its log.
     let is_private = !is_embedded && env::var_os("ZKFAST_DEFAULT_FLAGS").is_none();
     if let Some(login) = login.as_ref().filter(|_| is_private && io::stderr().is_terminal()) {
         let _ = writeln!(io::stderr(), "{}", login.console_line());
     }
-    let metrics = cfg.admin.metrics.as_ref();
-    let metrics =
-        metrics.and_then(|wanted| open_metrics(cfg, wanted, "metricsProvider.httpPort", Https::Off));
-    let (secure_metrics, metrics_tls) = open_secure_metrics(cfg, registry).unzip();
     let mut ports = Vec::from_iter(admin.map(|listener| (listener, Offer::Everything)));
-    ports.extend(metrics.into_iter().chain(secure_metrics).map(|listener| (listener, Offer::Metrics)));
+    if let Some(wanted) = &cfg.admin.metrics {
+        ports.extend(open_metrics(cfg, wanted, "metricsProvider.httpPort", Https::Off));
+    }
+    let (secure_metrics, metrics_credentials) = open_secure_metrics(cfg, registry).unzip();
+    ports.extend(secure_metrics);
     if ports.is_empty() {
         return None;
     }
     let (identify, own_hosts) = (identify(cfg, login), own_hosts(cfg));
-    start(ports, cfg, setup, HttpSecurity { identify, credentials, quorum_trust, metrics_tls, own_hosts })
+    let security = HttpSecurity { identify, credentials, quorum_trust, metrics_credentials, own_hosts };
+    start(ports, cfg, setup, security)
         .inspect_err(|error| log::error!("cannot start the HTTP listener: {error}. ZooKeeper clients are not affected; fix the cause and restart"))
         .ok()
 }
@@ -70,7 +72,13 @@ fn open_admin_server(
 ) -> Option<(TcpListener, Option<LocalLogin>)> {
     let (listener, https) = (bind(cfg, wanted, "AdminServer", "admin.serverPort")?, cfg.admin.https);
     let address = listener.local_addr().ok()?;
-    let login = write_login(cfg, address).inspect_err(|error| warn_of_missing_login(cfg, error)).ok();
+    let login = write_login(cfg, address).inspect_err(|error| {
+        log::warn!(
+            "cannot write the local login into {}: {error}. Clients are not affected, but backups and handovers \
+             need a super user. Make the directory writable for the server, and restart it",
+            cfg.data_dir.display()
+        )
+    });
     registry.admin_server().get_or_init(|| (address, https));
     // Test harnesses wait for this line of Apache's.
     log::info!(
@@ -80,8 +88,13 @@ fn open_admin_server(
         cfg.admin.commands
     );
     log_url("AdminServer", https, address, &cfg.admin.commands);
-    log_console(cfg, address);
-    Some((listener, login))
+    // With admin.commandURL=/, the list of commands takes the console's place.
+    if !cfg.admin.commands.is_empty() {
+        let is_any = address.ip().is_unspecified();
+        let host = if is_any { format!("localhost:{}", address.port()) } else { address.to_string() };
+        log::info!("web console: {}://{host}/", scheme(https));
+    }
+    Some((listener, login.ok()))
 }
 
 /// Writes the local login with a new password.
@@ -91,31 +104,21 @@ fn write_login(cfg: &Config, address: SocketAddr) -> io::Result<LocalLogin> {
     login.write(&cfg.data_dir).map(|()| login)
 }
 
-fn warn_of_missing_login(cfg: &Config, error: &io::Error) {
-    log::warn!(
-        "cannot write the local login into {}: {error}. Clients are not affected, but backups and handovers \
-         need a super user. Make the directory writable for the server, and restart it",
-        cfg.data_dir.display()
-    );
-}
-
-fn open_metrics(cfg: &Config, wanted: &HttpAddress, key: &str, https: Https) -> Option<TcpListener> {
+fn open_metrics(cfg: &Config, wanted: &HttpAddress, key: &str, https: Https) -> Option<HttpPort> {
     const SERVICE: &str = "metrics for Prometheus";
     let listener = bind(cfg, wanted, SERVICE, key)?;
     log_url(SERVICE, https, listener.local_addr().ok()?, "/metrics");
-    Some(listener)
+    Some((listener, Offer::Metrics(https)))
 }
 
 /// Opens `metricsProvider.httpsPort`, if it is set and its stores can be used.
-fn open_secure_metrics(cfg: &Config, registry: &Arc<MetricsRegistry>) -> Option<(TcpListener, MetricsTls)> {
+fn open_secure_metrics(cfg: &Config, registry: &Arc<MetricsRegistry>) -> Option<(HttpPort, Credentials)> {
     let (wanted, key) = (cfg.admin.secure_metrics.as_ref()?, "metricsProvider.httpsPort");
     let credentials = Credentials::load(&wanted.keys)
         .inspect_err(|error| log::error!("{key} stays closed; clients are served without it: {error}"))
         .ok()?;
     super::expiry::report(registry, "metrics", Some(&credentials));
-    let listener = open_metrics(cfg, &wanted.address, key, wanted.https)?;
-    let port = listener.local_addr().ok()?.port();
-    Some((listener, MetricsTls { port, credentials, https: wanted.https }))
+    Some((open_metrics(cfg, &wanted.address, key, wanted.https)?, credentials))
 }
 
 /// The trusted host names: this machine's, and those in the configuration. An attacker cannot rebind them in DNS.
@@ -161,16 +164,6 @@ fn scheme(https: Https) -> &'static str {
 fn log_url(service: &str, https: Https, address: SocketAddr, path: &str) {
     let extra = if https == Https::Offered { " and in plain HTTP" } else { "" };
     log::info!("{service}: {}://{address}{path}{extra}", scheme(https));
-}
-
-/// Logs a URL of the console that a browser on this host can open.
-fn log_console(cfg: &Config, address: SocketAddr) {
-    let is_any = address.ip().is_unspecified();
-    let host = if is_any { format!("localhost:{}", address.port()) } else { address.to_string() };
-    // With admin.commandURL=/, the list of commands takes the console's place.
-    if !cfg.admin.commands.is_empty() {
-        log::info!("web console: {}://{host}/", scheme(cfg.admin.https));
-    }
 }
 
 fn bind(cfg: &Config, wanted: &HttpAddress, service: &str, key: &str) -> Option<TcpListener> {

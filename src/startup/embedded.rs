@@ -118,7 +118,10 @@ impl EmbeddedServer {
     /// # Errors
     /// If a thread panicked, or the server had failed to restart after `/commands/restore`.
     pub fn stop(&mut self) -> Result<(), Error> {
-        self.supervisor.take().map_or(Ok(()), Supervisor::stop).map_err(Error)
+        let Some(Supervisor { stopper, thread }) = self.supervisor.take() else { return Ok(()) };
+        // The send fails if the thread has already returned an error.
+        let _ = stopper.send(StopCause::Host);
+        thread.join().map_err(|_| StartError::thread("it panicked")).flatten().map_err(Error)
     }
 
     /// Stops the server if it runs, reads its configuration again, and starts it on the same data and port.
@@ -216,12 +219,6 @@ impl Supervisor {
         };
         let thread = thread::Builder::new().name("supervisor".to_owned()).spawn(supervise);
         Ok(Self { stopper, thread: thread.map_err(StartError::thread)? })
-    }
-
-    fn stop(self) -> Result<(), StartError> {
-        // The send fails if the thread has already returned an error.
-        let _ = self.stopper.send(StopCause::Host);
-        self.thread.join().map_err(|_| StartError::thread("it panicked"))?
     }
 }
 

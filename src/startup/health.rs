@@ -54,9 +54,13 @@ pub fn examine(
     }
     let committed = history.committed;
     let idle_since_ms = member_state::idle_since_ms(directory);
+    // Lower a stored committed zxid beyond the log, because future proposals would count as committed.
     if stored > last.max(health.last) {
         assert!(committed < stored, "a start never raises the stored committed zxid");
-        lower_committed(directory, health, committed);
+        // That zxid may be the only sign of a loss, so the health is stored first.
+        if store_health(directory, health).is_ok() {
+            store_committed(directory, committed);
+        }
     }
     history.committed = committed_to_defend(&recovered.tree, committed, rules);
     let last_time_ms = logged_time(dirs, last);
@@ -126,14 +130,6 @@ fn predecessor(dirs: &DataDirs, logged: Option<Zxid>, zxid: Zxid) -> Zxid {
     // Only the files show where the last epoch ended.
     let snapshots = dirs.snapshots().unwrap_or_default().into_iter().map(|snapshot| snapshot.zxid);
     snapshots.filter(|snapshot| *snapshot < zxid).chain(logged).max().unwrap_or(by_number)
-}
-
-/// Lowers a stored committed zxid that is beyond the log, because future proposals would count as committed.
-/// That zxid may be the only sign of a loss, so the health is stored first.
-fn lower_committed(directory: &Path, health: Health, committed: Zxid) {
-    if store_health(directory, health).is_ok() {
-        store_committed(directory, committed);
-    }
 }
 
 /// The last transaction that a leader must have, or this member refuses to follow it.

@@ -40,13 +40,13 @@ const PIPELINE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Reloader {
     pub(super) current: Config,
     /// The configuration at the start, which still decides the settings that need a restart.
-    pub(super) started: Config,
+    pub(super) initial: Config,
     /// Verifies the SASL logins of clients, if they can log in.
-    pub(super) acceptor: Option<Acceptor>,
+    pub(super) sasl_verifier: Option<Acceptor>,
     pub(super) dirs: DataDirs,
     pub(super) clients: Arc<SharedCoreState>,
-    pub(super) purged: Arc<PurgeMark>,
-    pub(super) purging: Option<PurgeThread>,
+    pub(super) purge_mark: Arc<PurgeMark>,
+    pub(super) purge_thread: Option<PurgeThread>,
 }
 
 /// Emptied when the server stops.
@@ -56,9 +56,10 @@ impl Reloader {
     /// Starts the purge thread for the current configuration. `is_default` selects zkfast's default purging,
     /// which applies if no key configures any.
     pub(super) fn start_purging(&mut self, is_default: bool) -> io::Result<()> {
-        self.purged.set_rule(is_default, self.current.purging.history);
-        self.purging = purge::start(&self.current.purging, is_default, &self.dirs, Arc::clone(&self.purged))?;
-        if self.purging.is_none() {
+        self.purge_mark.set_rule(is_default, self.current.purging.history);
+        self.purge_thread =
+            purge::start(&self.current.purging, is_default, &self.dirs, Arc::clone(&self.purge_mark))?;
+        if self.purge_thread.is_none() {
             log::info!(
                 "nothing is purged in {}: snapshots and logs pile up until they are removed. autopurge.purgeInterval=1 in \
                  zoo.cfg removes old ones every hour, and historyRetention=24h keeps a day for undo",
@@ -91,14 +92,15 @@ impl Reloader {
         let mut next = Config::load(&file, &flags, Some(&running.data_dir))?;
         let mut changes = next.changes_from(&self.current)?;
         let limit = next.memory_limit;
+        // Refuse a lower limit that the present tree and clients would exceed.
         if limit.budget().tree_bytes() < running.memory_limit.budget().tree_bytes()
-            && !self.clients.fits(limit.budget())
+            && !self.clients.ledger.fits(limit.budget())
         {
             return Err(
                 format!("the tree and the clients of this server need a higher limit than {limit}").into()
             );
         }
-        changes.extend(self.started.reload_users(&flags, self.acceptor.as_ref())?);
+        changes.extend(self.initial.reload_users(&flags, self.sasl_verifier.as_ref())?);
 
         self.current = next;
         logger::set_level(self.current.reports.log_level);
@@ -107,16 +109,15 @@ impl Reloader {
         self.clients.reloads.publish(self.current.clone());
         self.clients.reloads.await_pipeline(PIPELINE_TIMEOUT);
         if changes.iter().any(|change| purging::depends_on(&change.key)) {
-            self.purging = None;
-            if let Err(error) = self.start_purging(purge::is_unasked(&self.current.purging, &self.dirs)) {
-                self.current
-                    .warnings
-                    .push(format!("cannot start the purge thread: {error}. Restart the server."));
-            } else if self.purging.is_none() {
-                self.current.warnings.push(
-                    "nothing is purged now. Set autopurge.purgeInterval=1 and historyRetention=24h."
-                        .to_owned(),
-                );
+            self.purge_thread = None;
+            let is_default = purge::decide_default_purging(&self.current.purging, &self.dirs);
+            if let Err(error) = self.start_purging(is_default) {
+                let warning = format!("cannot start the purge thread: {error}. Restart the server.");
+                self.current.warnings.push(warning);
+            } else if self.purge_thread.is_none() {
+                let warning =
+                    "nothing is purged now. Set autopurge.purgeInterval=1 and historyRetention=24h.";
+                self.current.warnings.push(warning.to_owned());
             }
         }
         let [applied, needs_restart] = [false, true].map(|needs_restart| {
@@ -143,7 +144,7 @@ pub(super) fn listen(
     serve(cfg, running::SERVICE, move || {
         // The checks may take seconds, and must not hold the lock that a stop needs.
         let (limit, is_purged) =
-            with_reloader(&shared, |state| Ok((state.current.memory_limit, state.purging.is_some())))?;
+            with_reloader(&shared, |state| Ok((state.current.memory_limit, state.purge_thread.is_some())))?;
         Ok(running::reply(&options, &flags, &security, limit, is_purged))
     })
 }

@@ -39,7 +39,7 @@ use crate::{
 use signal_hook::consts::SIGXFSZ;
 use std::{
     sync::{Arc, mpsc},
-    thread::JoinHandle,
+    thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
 use wiring::Wiring;
@@ -66,7 +66,7 @@ pub(crate) enum Ended {
 /// If the server cannot start. A failure of the transaction log while serving is not returned: it ends the process with exit code
 /// 1.
 pub(super) fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
-    let started = Instant::now();
+    let started_at = Instant::now();
     let signals = SignalWatch::start().map_err(StartError::signals)?;
     // By default SIGXFSZ kills the process silently. With a handler the write fails with EFBIG, which is logged. The flag is
     // unused.
@@ -75,12 +75,14 @@ pub(super) fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
         logger::set_level(options.cfg.reports.log_level);
     }
     checks::before_start(options)?;
-    // The checks may have scanned a snapshot with many ACLs, and this thread will sleep.
+    // The checks may have scanned a snapshot with many ACLs. Free that memory before this thread sleeps.
     memory::give_back();
     memory::fit_into(options.cfg.memory_limit.bytes());
     crate::pipeline::compact_during_replays(options.cfg.memory_limit.budget());
     let is_restored = std::env::var_os(admin::RESTORED).is_some();
-    let mut server = RunningServer::start(options, started, is_restored, signals.stopper(), Some(&signals))?;
+    let mut server =
+        RunningServer::start(options, started_at, is_restored, signals.stopper(), Some(&signals))?;
+    // Report to systemd, or to the `zkfast start` that waits for a detached server, when all ports are bound.
     let readiness = match server.cores.listening.take() {
         Some(listening) if !options.detached => Readiness::report(&server.cores.shared.registry, listening),
         listening => {
@@ -93,7 +95,7 @@ pub(super) fn serve(options: &ServeOptions) -> Result<Ended, StartError> {
     readiness.end(matches!(cause, StopCause::Restored(_)));
     let ended = server.stop(cause)?;
     lost_data::check_after_stop(&options.cfg)?;
-    if ended == Ended::Restarts && signals.finish() {
+    if ended == Ended::Restarts && signals.finish_and_check_stop() {
         log::info!("a signal has cancelled the restart; the next start loads the restored state");
         return Ok(Ended::Stopped);
     }
@@ -115,7 +117,7 @@ impl RunningServer {
     /// its restart through `stopper`, and `is_restored` is true for that restart.
     pub(super) fn start(
         options: &ServeOptions,
-        started: Instant,
+        started_at: Instant,
         is_restored: bool,
         stopper: mpsc::Sender<StopCause>,
         signals: Option<&SignalWatch>,
@@ -136,20 +138,20 @@ impl RunningServer {
                 );
             }
         }
-        let has_default_purging = purge::is_unasked(&cfg.purging, &dirs);
-        let purged = Arc::new(PurgeMark::default());
-        purged.set_rule(has_default_purging, cfg.purging.history);
+        let has_default_purging = purge::decide_default_purging(&cfg.purging, &dirs);
+        let purge_mark = Arc::new(PurgeMark::default());
+        purge_mark.set_rule(has_default_purging, cfg.purging.history);
         own_ports::check(options)?;
         let listeners = client_ports::bind(options)?;
         access::log_requirements(cfg, &listeners, authentication.logins.as_ref());
-        let acceptor = authentication.logins.as_ref().map(|logins| logins.acceptor.clone());
+        let sasl_verifier = authentication.logins.as_ref().map(|logins| logins.acceptor.clone());
         let cores = Cores::start(
             options,
             &dirs,
             listeners,
             authentication,
             audit_sender.clone(),
-            Arc::clone(&purged),
+            Arc::clone(&purge_mark),
             signals,
         )?;
 
@@ -163,20 +165,20 @@ impl RunningServer {
             client_addresses: Box::new(move || [false, true].map(&bound)),
             reloads: cores.shared.reloads.clone(),
             // The send fails only when the server is stopping anyway.
-            restart: Box::new(move |stopped| drop(stopper.send(StopCause::Restored(stopped)))),
+            restart: Box::new(move |on_stopped| drop(stopper.send(StopCause::Restored(on_stopped)))),
             audit: audit_sender,
-            handover: options.ensemble.is_some().then(|| Arc::clone(&cores.handover)),
+            handover: options.ensemble.is_some().then(|| Arc::clone(&cores.handovers)),
             is_restored,
         };
         let admin = admin::serve_http(cfg, setup, signals.is_none());
         let mut state = Reloader {
-            started: cfg.clone(),
+            initial: cfg.clone(),
             current: cfg.clone(),
-            acceptor,
-            dirs: dirs.clone(),
+            sasl_verifier,
+            dirs,
             clients: Arc::clone(&cores.shared),
-            purged,
-            purging: None,
+            purge_mark,
+            purge_thread: None,
         };
         state.start_purging(has_default_purging).map_err(StartError::thread)?;
         *locked(&reloader) = Some(state);
@@ -187,7 +189,7 @@ impl RunningServer {
                 "Cannot spawn a thread ({error}): the server does not follow its container's memory. Restart it."
             );
         }
-        cores.announce(options, &dirs, started);
+        cores.announce(options, started_at);
         if let Some(audit) = &mut audit {
             audit.started();
         }
@@ -213,12 +215,12 @@ impl RunningServer {
             audit.stops();
         }
         *locked(&self.reloader) = None;
-        // After a restore the AdminServer still has to send the response.
+        // After a restore the AdminServer keeps running: it answers that request when `on_stopped` is called.
         let admin = self.admin.filter(|_| matches!(cause, StopCause::Restored(_)));
         self.cores.stop()?;
         log::info!("stopped");
-        let StopCause::Restored(stopped) = cause else { return Ok(Ended::Stopped) };
-        stopped();
+        let StopCause::Restored(on_stopped) = cause else { return Ok(Ended::Stopped) };
+        on_stopped();
         if let Some(admin) = admin {
             admin.finish();
         }
@@ -244,31 +246,25 @@ impl Authentication {
             between_servers: member::security(cfg)?,
         })
     }
-
-    /// Starts the gauges of certificate expiry.
-    fn report_expiry(&self, registry: &Arc<MetricsRegistry>) {
-        expiry::report(registry, "client", self.credentials.as_ref());
-        expiry::report(registry, "quorum", self.between_servers.credentials());
-        expiry::report(registry, "outgoing", self.between_servers.separate_credentials());
-    }
 }
 
-/// The running cores, and the acceptor that feeds them.
+/// The running cores, and the thread that accepts their connections.
 struct Cores {
     threads: Vec<JoinHandle<()>>,
-    acceptor: Option<JoinHandle<()>>,
+    /// `None` if the only client core accepts connections itself.
+    accept_thread: Option<JoinHandle<()>>,
     ports: Arc<MovablePorts>,
     inboxes: Vec<(ClientInbox, Doorbell)>,
     shared: Arc<SharedCoreState>,
     session_log: Option<SessionLog>,
-    handover: Arc<HandoverRequests>,
+    handovers: Arc<HandoverRequests>,
     stop: Arc<StopFlag>,
+    /// Wakes the pipeline.
     bell: Doorbell,
-    placement: Placement,
     /// Receives a message when the quorum and election ports are bound too.
     listening: Option<mpsc::Receiver<()>>,
-    /// For the "serving" log line.
-    recovered: String,
+    /// Two parts of the "serving" log line: the cores and the data, and how the log is written.
+    summary: String,
     log_device: String,
     /// Dropping this ends the background check of the files that the recovery has skipped.
     _deferred_check: mpsc::Sender<()>,
@@ -281,13 +277,13 @@ impl Cores {
         listeners: Vec<ClientPort>,
         authentication: Authentication,
         audit: Option<AuditSender>,
-        purged: Arc<PurgeMark>,
+        purge_mark: Arc<PurgeMark>,
         signals: Option<&SignalWatch>,
     ) -> Result<Self, StartError> {
         let cfg = &options.cfg;
         let (bell, bell_end) = doorbell().map_err(StartError::descriptors)?;
         let mut bell_end = Some(bell_end);
-        let mut data = data::open(options, dirs, &bell, purged)?;
+        let mut data = data::open(options, dirs, &bell, purge_mark)?;
         let recovered = format!("{} znodes, last zxid {}", data.tree.node_count(), data.tree.last_applied());
         let log_device = data.log.device().to_string();
         let gauges = Arc::clone(&data.log_config.gauges);
@@ -299,14 +295,17 @@ impl Cores {
         let ports = Arc::new(MovablePorts::new(listeners));
         registry.set_start(data.start);
         registry.accept_loss_command().get_or_init(|| lost_data::accept_loss_command(cfg));
-        authentication.report_expiry(&registry);
+        let Authentication { credentials, logins, between_servers: security } = authentication;
+        expiry::report(&registry, "client", credentials.as_ref());
+        expiry::report(&registry, "quorum", security.credentials());
+        expiry::report(&registry, "outgoing", security.separate_credentials());
         disk_space::report(&registry, dirs);
         let clock = Clock::start();
         let lease = Arc::new(Lease::new(cfg.sessions.timeout_ms_min));
         let throttle = cfg.protection.connection_throttle.clone();
         let shared = Arc::new(SharedCoreState::new(Arc::clone(&registry), throttle, lease));
         let mut core_config = CoreConfig::new(cfg, count, wiring::busy_polls(options), clock);
-        core_config.access.logins = authentication.logins;
+        core_config.access.logins = logins;
         let algorithm = cfg.protection.digest_algorithm;
         let session_log = SessionLog::start(&cfg.data_dir, move |id| reveals_secret(id, algorithm))
             .map_err(StartError::thread)?;
@@ -316,9 +315,8 @@ impl Cores {
         let wiring = Wiring { options, dirs, core_config, shared, handovers: Arc::default(), ports, bell };
         let mut clients = wiring.client_cores(&mut data.tree, &mut bell_end)?;
         let (on_listening, listening) = mpsc::channel();
-        let security = authentication.between_servers;
         let pipeline = wiring.pipeline(data, clients.lanes, security, bell_end.as_ref(), on_listening)?;
-        let Wiring { core_config, shared, handovers: handover, ports, bell, .. } = wiring;
+        let Wiring { core_config, shared, handovers, ports, bell, .. } = wiring;
         if let Some(signals) = signals {
             signals.set_state_page(StatePage {
                 registry: Arc::clone(&registry),
@@ -330,22 +328,20 @@ impl Cores {
         }
 
         let inboxes = clients.inboxes;
-        let client_acceptor = ClientAcceptor::new(core_config, Arc::clone(&shared), registry.reception());
-        // Only the accept thread can follow a port that moves.
+        let acceptor = ClientAcceptor::new(core_config, Arc::clone(&shared), registry.reception());
+        // A single client core may accept connections itself, unless a reconfig may move the client port.
         let may_move = options.ensemble.is_some() && cfg.member.reconfig_enabled;
-        // Before any thread is pinned, so that the acceptor may run on any CPU.
-        let acceptor = AcceptThread::open(
-            Arc::clone(&ports),
-            authentication.credentials,
-            if may_move { &mut [] } else { &mut clients.cores },
-            inboxes.clone(),
-            client_acceptor,
-        )
-        .map_err(StartError::descriptors)?
-        .map(|acceptor| std::thread::Builder::new().name("accept".to_owned()).spawn(move || acceptor.run()))
-        .transpose()
-        .map_err(StartError::thread)?;
+        let accepting_cores = if may_move { &mut [] } else { &mut clients.cores[..] };
+        // Before any thread is pinned, so that the accept thread may run on any CPU.
+        let accept_thread =
+            AcceptThread::open(Arc::clone(&ports), credentials, accepting_cores, inboxes.clone(), acceptor)
+                .map_err(StartError::descriptors)?
+                .map(|state| thread::Builder::new().name("accept".to_owned()).spawn(move || state.run()))
+                .transpose()
+                .map_err(StartError::thread)?;
         let placement = Placement::choose(options.cores, options.pinning);
+        let data_dir = dirs.snapshots.display();
+        let summary = format!("{} cores {placement}, data in {data_dir}, {recovered}", options.cores);
         let stop = Arc::new(StopFlag::default());
         let threads = threads::start_cores(options, &placement, pipeline, clients.cores, bell_end, &stop)
             .inspect_err(|_| {
@@ -359,48 +355,48 @@ impl Cores {
         Ok(Self {
             _deferred_check: deferred_check,
             threads,
-            acceptor,
+            accept_thread,
             ports,
             inboxes,
             shared,
             session_log: Some(session_log),
-            handover,
+            handovers,
             stop,
             bell,
-            placement,
             listening: Some(listening),
-            recovered,
+            summary,
             log_device,
         })
     }
 
     /// Logs that the server has started.
-    fn announce(&self, options: &ServeOptions, dirs: &DataDirs, started: Instant) {
-        let Self { placement, recovered, log_device, .. } = self;
+    fn announce(&self, options: &ServeOptions, started_at: Instant) {
+        let Self { summary, log_device, .. } = self;
         let describe = |port: &_| client_ports::describe(port, options.ensemble.is_some());
         client_ports::log_as_apache(&options.cfg, &self.ports.current());
         log::info!(
             "To respond to a log message, search docs/runbooks.md for its text. The package has it in /usr/share/doc/zkfast"
         );
         log::info!(
-            "{} on {}: {} cores {placement}, data in {}, {recovered}, started in {} ms, log written by {log_device}",
+            "{} on {}: {summary}, started in {} ms, log written by {log_device}",
             if options.ensemble.is_some() { "looking for a leader; clients" } else { "serving" },
             self.ports.current().iter().map(describe).collect::<Vec<_>>().join(" and "),
-            options.cores,
-            dirs.snapshots.display(),
-            started.elapsed().as_millis(),
+            started_at.elapsed().as_millis(),
         );
     }
 
     /// Finishes the requests in flight, and waits for the threads.
     fn stop(&mut self) -> Result<(), StartError> {
-        // New clients are refused, and find another server. This ends the acceptor, too.
+        // New clients are refused, and find another server. This ends the accept thread, too.
         self.ports.close();
         self.stop.raise();
         self.bell.ring_always();
         threads::join(std::mem::take(&mut self.threads))?;
         self.session_log.take().into_iter().for_each(SessionLog::finish);
-        self.acceptor.take().map_or(Ok(()), JoinHandle::join).map_err(|_| StartError::thread("it panicked"))
+        self.accept_thread
+            .take()
+            .map_or(Ok(()), JoinHandle::join)
+            .map_err(|_| StartError::thread("it panicked"))
     }
 }
 

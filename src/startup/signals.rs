@@ -60,7 +60,7 @@ pub(crate) struct SignalWatch {
     stop: Sender<StopCause>,
     stops: Receiver<StopCause>,
     page: Arc<OnceLock<StatePage>>,
-    audit: Arc<OnceLock<AuditSender>>,
+    audit: Arc<OnceLock<Option<AuditSender>>>,
     is_stop_requested: Arc<AtomicBool>,
     handle: Handle,
     thread: JoinHandle<()>,
@@ -74,7 +74,7 @@ impl SignalWatch {
         let (stop, stops) = channel();
         let signalled = stop.clone();
         let page = Arc::new(OnceLock::<StatePage>::new());
-        let audit = Arc::new(OnceLock::<AuditSender>::new());
+        let audit = Arc::new(OnceLock::<Option<AuditSender>>::new());
         let (shown_page, audit_log) = (Arc::clone(&page), Arc::clone(&audit));
         let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
         for signal in [SIGTERM, SIGINT].into_iter().chain(has_terminal.then_some(SIGHUP)) {
@@ -90,7 +90,7 @@ impl SignalWatch {
                     }
                     SIGHUP if !has_terminal => {
                         logger::reopen();
-                        if audit_log.get().is_some_and(|audit| !audit.order(AuditOrder::Reopen)) {
+                        if let Some(Some(audit)) = audit_log.get() && !audit.order(AuditOrder::Reopen) {
                             log::error!("the audit log is blocked and was not reopened: still logging to its old file. Check its disk");
                         }
                     }
@@ -105,7 +105,7 @@ impl SignalWatch {
     }
 
     /// Ends the thread, and returns whether any signal has requested a stop.
-    pub(crate) fn finish(self) -> bool {
+    pub(crate) fn finish_and_check_stop(self) -> bool {
         self.handle.close();
         // The join cannot fail, because a panic aborts the process.
         let _ = self.thread.join();
@@ -119,9 +119,7 @@ impl SignalWatch {
 
     /// Makes SIGHUP reopen the audit log too.
     pub(crate) fn set_audit_log(&self, audit: Option<AuditSender>) {
-        if let Some(audit) = audit {
-            let _ = self.audit.set(audit);
-        }
+        let _ = self.audit.set(audit);
     }
 
     /// A sender that stops the server without a signal.

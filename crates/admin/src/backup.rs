@@ -47,7 +47,7 @@ use zkfast_storage::{
 };
 use zkfast_wire::{SessionId, Zxid};
 
-/// Requests a restart of the process. The closure is called when the server has stopped serving clients.
+/// Requests a restart of the server. Its argument is a callback, which runs when the server has stopped.
 pub type RestartServer = Box<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 
 /// The rate limits of snapshots and restores. At most one of each runs at a time.
@@ -118,11 +118,11 @@ impl Job {
         let not_serving = Err((StatusCode::OK, commands::NOT_SERVING));
         let verdict =
             if service.setup.registry.is_serving() { call.administrator().await } else { not_serving };
-        let Err((status, words)) = verdict else {
+        let Err((status, message)) = verdict else {
             return Ok(job);
         };
-        let refusal = job.refuse(status, words);
-        log::warn!("Refused the command {} of {}: {words}.", operation.name(), job.caller());
+        let refusal = job.refuse(status, message);
+        log::warn!("Refused the command {} of {}: {message}.", operation.name(), job.caller());
         Err(refusal)
     }
 
@@ -220,7 +220,7 @@ pub(crate) async fn snapshot(call: HttpCall<'_>) -> HandlerResult {
 
 async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
     sync(service).await?;
-    let ReadHandle::Snapshot(snapshot) = service.handle(ReadHandleKind::Snapshot).await? else {
+    let ReadHandle::Snapshot(snapshot) = service.read_handle(ReadHandleKind::Snapshot).await? else {
         unreachable!("a snapshot was asked for")
     };
     snapshot.make_optional();
@@ -237,7 +237,7 @@ async fn write_snapshot(service: &Service) -> Result<(Zxid, Export), String> {
 /// Waits until this server has applied all acknowledged writes, and returns its last transaction. In
 /// read-only mode there is no leader to wait for.
 pub(crate) async fn sync(service: &Service) -> Result<Zxid, String> {
-    match service.handle(ReadHandleKind::Synced).await {
+    match service.read_handle(ReadHandleKind::Synced).await {
         Ok(ReadHandle::Synced(zxid)) => Ok(zxid),
         Ok(_) => unreachable!("a sync was asked for"),
         Err(error) => Err(format!("it cannot sync with its leader: {error}")),
@@ -258,9 +258,9 @@ pub(crate) async fn restore(call: HttpCall<'_>, body: Incoming) -> HandlerResult
         return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, "admin.restore.enabled is false"));
     }
     if service.cfg.is_distributed() {
-        let words = "this server is a member of an ensemble, whose others would have another history; \
+        let message = "this server is a member of an ensemble, whose others would have another history; \
                      zkfast restore makes the data directories of an ensemble";
-        return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, words));
+        return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, message));
     }
     if body.is_end_stream() {
         return Err(job.fail(StatusCode::BAD_REQUEST, "there is no snapshot in the request"));
@@ -385,14 +385,13 @@ impl Drop for Upload {
 
 /// Streams a file at the pace at which the client reads it. No thread waits for the client.
 fn read_ahead(mut export: Export) -> Content {
-    let (pieces, waiting) = mpsc::channel(PIECES);
-    let left = export.bytes;
+    let (pieces, frames) = mpsc::channel(PIECES);
+    let unsent_bytes = Some(export.bytes);
     tokio::spawn(async move {
         let mut reader = BodyReader::new(move |buffer| export.fill(buffer));
-        // A read error closes the client's connection.
         while let Some(piece) = reader.next().await
             && pieces.send(piece).await.is_ok()
         {}
     });
-    Content::Pieces { waiting, left }
+    Content::Streamed { frames, unsent_bytes }
 }

@@ -27,8 +27,6 @@ use zkfast_wire::{
     ConnectRequest, ConnectResponse, Decoder, ErrorCode, ReplyHeader, Request, SessionId, Xid, Zxid, frame,
 };
 
-/// The timeout of the resumed session. It ends the session if the close request is lost.
-const SESSION_MS: i32 = 10_000;
 /// The pause before another attempt. An attempt fails if the leader changes, or another operator is closing the session.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The longest reply that is read. Both replies have under 50 bytes.
@@ -55,25 +53,26 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> HandlerResult {
     let session = parse_session(query.get("session").unwrap_or_default());
     let job = Job::admit(call, Audited::CloseSession, session.as_ref().ok().copied()).await?;
     let session = session
-        .map_err(|words| job.fail(StatusCode::BAD_REQUEST, format!("the parameter session: {words}")))?;
+        .map_err(|message| job.fail(StatusCode::BAD_REQUEST, format!("the parameter session: {message}")))?;
     let (service, peer) = (Arc::clone(service), caller.peer);
     detach(CLOSE_SESSION, async move {
         let password = fastrand::u128(..).to_le_bytes();
         let reservation = Arc::new(SessionReservation { session, password });
         let reserved = service.run_task(OperatorTask::Reserve(Arc::downgrade(&reservation))).await;
-        reserved.map_err(|words| job.fail(StatusCode::SERVICE_UNAVAILABLE, words))?;
+        reserved.map_err(|message| job.fail(StatusCode::SERVICE_UNAVAILABLE, message))?;
         let (deadline, mut was_sent) = (Instant::now() + TIMEOUT, false);
         while Instant::now() < deadline {
             let socket = edit::connect(&service.setup.inquire, peer, None, true);
             let attempt = tokio::task::spawn_blocking(move || resume_and_close(socket?, session, password)).await;
+            // If an earlier attempt has sent the close, an unknown session means that it has succeeded.
             match (attempt.ok().and_then(Result::ok), was_sent) {
                 (Some(CloseAttempt::Replied(ErrorCode::OK)), _) | (Some(CloseAttempt::Unknown), true) => {
                     log::info!("Closed session {session} and deleted its ephemerals, as {} asked.", job.caller());
                     return Ok(job.succeed(CloseFields { session: session.to_string() }));
                 }
                 (Some(CloseAttempt::Replied(code)), _) => {
-                    let words = format!("the leader refused to close session {session}: {}", code.name());
-                    return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, words));
+                    let message = format!("the leader refused to close session {session}: {}", code.name());
+                    return Err(job.fail(StatusCode::SERVICE_UNAVAILABLE, message));
                 }
                 // No warning: the command line asks each member in turn, because only one has a local session.
                 (Some(CloseAttempt::Unknown), false) => {
@@ -84,12 +83,12 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> HandlerResult {
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }
-        let words = format!(
+        let message = format!(
             "the close of session {session} was not confirmed within {} s, but may still complete. Check that this server has a \
              leader",
             TIMEOUT.as_secs()
         );
-        Err(job.fail(StatusCode::GATEWAY_TIMEOUT, words))
+        Err(job.fail(StatusCode::GATEWAY_TIMEOUT, message))
     })
     .await
 }
@@ -103,7 +102,7 @@ fn resume_and_close(
     let resume = ConnectRequest {
         protocol_version: 0,
         last_zxid_seen: Zxid::ZERO,
-        timeout_ms: SESSION_MS,
+        timeout_ms: edit::SESSION_MS,
         session,
         password: &password,
         read_only: Some(true),

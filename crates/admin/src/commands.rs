@@ -12,7 +12,7 @@ use crate::reply::{JsonReply, refusal, success};
 use serde::Serialize;
 use serde_json::Value;
 use std::borrow::Cow;
-use zkfast_config::version;
+use zkfast_config::{calendar, version};
 use zkfast_wire::{
     Ensemble, SessionId, Zxid,
     acl::address_text,
@@ -28,21 +28,8 @@ pub struct Facts<'a> {
     pub status: &'a StatusSnapshot,
     /// `zoo.cfg`, without secrets; empty without one.
     pub configuration: &'a str,
-    /// The files in the directories, if [`Command::reads_disk`].
-    pub files: Files,
-    /// Milliseconds since 1970.
-    pub now_ms: i64,
-}
-
-/// The files in the server's directories.
-#[derive(Clone, Copy, Default)]
-pub struct Files {
-    /// Bytes below dataDir.
-    pub data_bytes: u64,
-    /// Bytes below dataLogDir.
-    pub log_bytes: u64,
-    /// The newest snapshot: its zxid, and when it was written, in seconds since 1970.
-    pub snapshot: Option<(Zxid, u64)>,
+    /// The newest snapshot, if [`Command::reads_disk`]: its zxid, and its time in seconds since 1970.
+    pub last_snapshot: Option<(Zxid, u64)>,
 }
 
 /// One command.
@@ -53,7 +40,7 @@ pub struct Command {
     pub word: Word,
     /// Whether the command works while the server is not serving.
     answers_always: bool,
-    /// Whether the response includes information about files.
+    /// Whether the response shows the sizes of the directories, or the newest snapshot.
     pub(crate) reads_disk: bool,
     fields: fn(&Facts<'_>) -> CommandFields,
 }
@@ -234,7 +221,8 @@ fn dirs(facts: &Facts<'_>) -> CommandFields {
         datadir_size: u64,
         logdir_size: u64,
     }
-    object(Dirs { datadir_size: facts.files.data_bytes, logdir_size: facts.files.log_bytes })
+    let (datadir_size, logdir_size) = facts.status.directory_bytes;
+    object(Dirs { datadir_size, logdir_size })
 }
 
 fn dump(facts: &Facts<'_>) -> CommandFields {
@@ -285,7 +273,7 @@ fn last_snapshot(facts: &Facts<'_>) -> CommandFields {
         zxid: String,
         timestamp: u64,
     }
-    let (zxid, timestamp) = facts.files.snapshot.unwrap_or((Zxid::ZERO, 0));
+    let (zxid, timestamp) = facts.last_snapshot.unwrap_or((Zxid::ZERO, 0));
     object(LastSnapshot { zxid: format!("{:x}", zxid.0), timestamp })
 }
 
@@ -341,12 +329,13 @@ fn observers(facts: &Facts<'_>) -> CommandFields {
     let quorum = facts.status.quorum.as_ref();
     let members = quorum.map(members).unwrap_or_default();
     let votes = |id| members.member(id).is_some_and(|member| !member.observer);
+    let now_ms = calendar::wall_ms();
     let links = quorum.iter().flat_map(|quorum| &quorum.links).filter(|link| !link.is_leader);
     let observers = links.filter_map(|link| {
         Some(Observer {
             remote_socket_address: format!("/{}:{}", address_text(link.address.ip()), link.address.port()),
             sid: link.server.filter(|id| !votes(*id))?.0,
-            established: facts.now_ms - link.up_ms.cast_signed(),
+            established: now_ms - link.up_ms.cast_signed(),
             queued_packets: link.queued_packets,
             queued_packets_size: link.queued_bytes,
             packets_received: link.traffic.packets_received,
@@ -409,7 +398,7 @@ struct ServerStats {
 
 fn server_stats(facts: &Facts<'_>) -> ServerFields {
     let status = facts.status;
-    let latency = status.totals.latency();
+    let (latency, (data_dir_size, log_dir_size)) = (status.totals.latency(), status.directory_bytes);
     ServerFields {
         version: version::full(),
         read_only: status.mode == Mode::ReadOnly,
@@ -424,8 +413,8 @@ fn server_stats(facts: &Facts<'_>) -> ServerFields {
             min_latency: whole_ms(latency.min()),
             avg_latency: rounded(fractional_ms(latency.mean())),
             max_latency: whole_ms(latency.max()),
-            data_dir_size: facts.files.data_bytes,
-            log_dir_size: facts.files.log_bytes,
+            data_dir_size,
+            log_dir_size,
             last_processed_zxid: status.last_zxid.0,
             num_alive_client_connections: status.connections_open,
             uptime: status.uptime_ms,

@@ -35,7 +35,7 @@ impl<F: FnMut(&mut Vec<u8>) -> io::Result<()> + Send + 'static> BodyReader<F> {
     }
 
     /// The next piece. `None` after the end or an error.
-    pub(crate) async fn next(&mut self) -> Option<io::Result<Bytes>> {
+    pub(crate) async fn next(&mut self) -> Option<io::Result<Frame<Bytes>>> {
         if self.sent_bytes == self.buffer.len() {
             let (mut source, mut buffer) = (self.source.take()?, std::mem::take(&mut self.buffer));
             self.sent_bytes = 0;
@@ -54,12 +54,12 @@ impl<F: FnMut(&mut Vec<u8>) -> io::Result<()> + Send + 'static> BodyReader<F> {
         }
         let piece = &self.buffer[self.sent_bytes..self.buffer.len().min(self.sent_bytes + PIECE_BYTES)];
         self.sent_bytes += piece.len();
-        Some(Ok(Bytes::copy_from_slice(piece)))
+        Some(Ok(Frame::data(Bytes::copy_from_slice(piece))))
     }
 }
 
-/// A body that holds a permit until it is sent, so that clients that do not read cannot pile up such bodies.
-pub(crate) fn whole_with<P: Send + 'static>(bytes: Vec<u8>, permit: P) -> Content {
+/// A body that holds `permit` until it is sent, so that clients that do not read cannot pile up such bodies.
+pub(crate) fn body_holding<P: Send + 'static>(bytes: Vec<u8>, permit: P) -> Content {
     struct Held<P> {
         bytes: Vec<u8>,
         _permit: P,
@@ -91,15 +91,9 @@ impl<M: Into<String>> From<(StatusCode, M)> for HttpError {
 pub enum Content {
     /// A body that is complete in memory.
     Whole(Full<Bytes>),
-    /// A file that is sent while it is read. A read error closes the connection.
-    Pieces {
-        /// The chunks still to be sent.
-        waiting: Receiver<io::Result<Bytes>>,
-        /// The bytes still to be sent.
-        left: u64,
-    },
-    /// A body of unknown length that is sent while it is generated. Trailers may end it.
-    Chunks(Receiver<Frame<Bytes>>),
+    /// A body that is sent while it is read. An error closes the connection. Trailers may end a body of
+    /// unknown length.
+    Streamed { frames: Receiver<io::Result<Frame<Bytes>>>, unsent_bytes: Option<u64> },
 }
 
 impl Body for Content {
@@ -109,10 +103,10 @@ impl Body for Content {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         match &mut *self {
             Self::Whole(whole) => Pin::new(whole).poll_frame(cx).map_err(|never| match never {}),
-            Self::Chunks(waiting) => waiting.poll_recv(cx).map(|chunk| chunk.map(Ok)),
-            Self::Pieces { waiting, left } => waiting.poll_recv(cx).map_ok(|piece| {
-                *left = left.saturating_sub(piece.len() as u64);
-                Frame::data(piece)
+            Self::Streamed { frames, unsent_bytes } => frames.poll_recv(cx).map_ok(|frame| {
+                let length = frame.data_ref().map_or(0, Bytes::len);
+                *unsent_bytes = unsent_bytes.map(|bytes| bytes.saturating_sub(length as u64));
+                frame
             }),
         }
     }
@@ -120,16 +114,14 @@ impl Body for Content {
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Whole(whole) => whole.is_end_stream(),
-            Self::Pieces { left, .. } => *left == 0,
-            Self::Chunks(_) => false,
+            Self::Streamed { unsent_bytes, .. } => *unsent_bytes == Some(0),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Whole(whole) => whole.size_hint(),
-            Self::Pieces { left, .. } => SizeHint::with_exact(*left),
-            Self::Chunks(_) => SizeHint::new(),
+            Self::Streamed { unsent_bytes, .. } => unsent_bytes.map_or_default(SizeHint::with_exact),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! error is known before the first byte is sent. So its size is limited, and one export runs at a time.
 
 use super::{
-    content::{Answer, Content, HttpError, json_error, stream, whole_with},
+    content::{Answer, HttpError, body_holding, stream},
     guard::{Denial, HttpCall},
     tree::{Visitor, visitor},
 };
@@ -23,26 +23,22 @@ const LINE_BYTES_MIN: usize = 64;
 const BUSY: Denial = (StatusCode::TOO_MANY_REQUESTS, "Another export is under way. Try again in a moment.");
 
 /// `/console/export?path=/a`.
-pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    export_file(call).await.map_or_else(|error| json_error("export", error), stream)
-}
-
-async fn export_file(call: HttpCall<'_>) -> Result<Content, HttpError> {
+pub(crate) async fn answer(call: HttpCall<'_>) -> Result<Answer, HttpError> {
     let HttpCall { service, query, .. } = call;
     let mut visitor = visitor(call).await?;
     let permit = Arc::clone(&service.export_permit).try_acquire_owned().map_err(|_| BUSY)?;
     let root = query.get("path").filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
     let memory = service.setup.registry.memory_facts();
     let bytes_max = size_limit(memory.pipeline.limit.get(), memory.taken_bytes());
-    let made = tokio::task::spawn_blocking(move || {
-        // Frees the previous export's file, if this thread allocated it.
+    let exported = tokio::task::spawn_blocking(move || {
+        // Another thread has freed the previous export's file. This call lets the allocator reuse it.
         memory::note_handed_over(bytes_max);
-        let file = lines(&mut visitor, &root, bytes_max);
+        let file = export_lines(&mut visitor, &root, bytes_max);
         // An idle thread would keep the pending paths, and the buffer of a refused export.
         memory::give_back();
-        Ok(whole_with(file?, permit))
+        Ok(stream(body_holding(file?, permit)))
     });
-    made.await.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
+    exported.await.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
 }
 
 /// The size of the largest export, bytes. The list of pending paths can take more memory than the export itself.
@@ -54,15 +50,15 @@ fn size_limit(limit_bytes: u64, used_bytes: u64) -> usize {
     BYTES_MAX.min((mib.max(1) << 20) as usize)
 }
 
-fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
+fn export_lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>, HttpError> {
     // Untouched pages take no memory, and a buffer that grows would exist twice.
     let mut file = Vec::with_capacity(2 * bytes_max);
-    put(&mut file, &ExportLine::header(root));
+    put_line(&mut file, &ExportLine::header(root));
     let (mut pending, mut nodes, mut ephemerals) = (vec![root.to_owned()], 0, 0);
     let mut pending_bytes = root.len();
     while let Some(path) = pending.pop() {
         pending_bytes -= path.len();
-        visitor.proceed()?;
+        visitor.keep_reader_active()?;
         let node = visitor.existing(&path)?;
         if node.stat().ephemeral_owner != SessionId(0) {
             ephemerals += 1;
@@ -70,8 +66,8 @@ fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>,
         }
         let has_digests = node.acl().iter().any(|entry| entry.id.scheme == "digest");
         let forbidden = |action: &str| {
-            let words = format!("The ACL of {path} does not let you {action}. Log in, perhaps.");
-            HttpError(StatusCode::FORBIDDEN, words)
+            let message = format!("The ACL of {path} does not let you {action}. Log in, perhaps.");
+            HttpError(StatusCode::FORBIDDEN, message)
         };
         if !visitor.may(node, Perms::READ) {
             return Err(forbidden("read it"));
@@ -80,7 +76,7 @@ fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>,
             return Err(forbidden("see its password digests, which an import needs"));
         }
         let relative_path = path::relative(root, &path).unwrap_or("/");
-        put(&mut file, &ExportLine::node(relative_path, node.data(), node.acl()));
+        put_line(&mut file, &ExportLine::node(relative_path, node.data(), node.acl()));
         nodes += 1;
         let is_too_large = |pending: &[String], pending_bytes: usize| {
             file.len() + pending_bytes.max(pending.len() * LINE_BYTES_MIN) > bytes_max
@@ -95,19 +91,19 @@ fn lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<Vec<u8>,
             pending.push(format!("{base}/{name}"));
         }
         if is_too_large(&pending, pending_bytes) {
-            let words = format!(
+            let message = format!(
                 "The console exports up to {} MiB. Use 'zkfast cli export' for this subtree.",
                 bytes_max >> 20
             );
-            return Err(HttpError(StatusCode::PAYLOAD_TOO_LARGE, words));
+            return Err(HttpError(StatusCode::PAYLOAD_TOO_LARGE, message));
         }
         pending[first..].sort_unstable_by(|one, other| other.cmp(one));
     }
-    put(&mut file, &ExportLine::Trailer { nodes, ephemerals });
+    put_line(&mut file, &ExportLine::Trailer { nodes, ephemerals });
     Ok(file)
 }
 
-fn put(file: &mut Vec<u8>, line: &ExportLine<'_>) {
+fn put_line(file: &mut Vec<u8>, line: &ExportLine<'_>) {
     serde_json::to_writer(&mut *file, line).expect("all keys are strings");
     file.push(b'\n');
 }

@@ -21,7 +21,7 @@ use super::{
     Service, TIMEOUT,
     backup::{Job, PIECES, sync},
     commands,
-    content::{Answer, BodyReader, Content, HandlerResult, json, json_error, stream, whole_with},
+    content::{Answer, BodyReader, Content, HandlerResult, body_holding, json, json_error, stream},
     guard::HttpCall,
     query::Query,
     rate_limit::RateLimit,
@@ -134,7 +134,7 @@ async fn synced_log(service: &Service) -> Result<(Option<Zxid>, Zxid), String> {
     let (synced, begun) = (sync(service).await?, Instant::now());
     while begun.elapsed() < TIMEOUT {
         let ReadHandle::CommittedLog { floor, through } =
-            service.handle(ReadHandleKind::CommittedLog).await?
+            service.read_handle(ReadHandleKind::CommittedLog).await?
         else {
             unreachable!("the log was asked for")
         };
@@ -153,12 +153,12 @@ async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> Ha
         return Err(decline(StatusCode::TOO_MANY_REQUESTS, error));
     };
     sync(service).await.map_err(unavailable)?;
-    let handle = service.handle(ReadHandleKind::CommittedSnapshot).await.map_err(unavailable)?;
+    let handle = service.read_handle(ReadHandleKind::CommittedSnapshot).await.map_err(unavailable)?;
     let ReadHandle::Snapshot(snapshot) = handle else { unreachable!("a snapshot was asked for") };
     let zxid = snapshot.zxid();
     log::info!("Sending a snapshot of {zxid} to a backup of {}.", job.caller());
     job.audit(AuditResult::Success);
-    let (chunks, waiting) = mpsc::channel(PIECES);
+    let (chunks, frames) = mpsc::channel(PIECES);
     snapshot.make_optional();
     let mut snapshot = SnapshotStream::new(snapshot);
     let mut reader = BodyReader::new(move |buffer| snapshot.fill(buffer));
@@ -167,13 +167,13 @@ async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> Ha
         let _permit = permit;
         while let Some(piece) = reader.next().await {
             let has_failed = piece.is_err();
-            let frame = piece.map(Frame::data).unwrap_or_else(|error| {
+            let frame = piece.unwrap_or_else(|error| {
                 log::warn!("The backup of {} has failed: {error}.", job.caller());
                 let reason = HeaderValue::from_str(&error.to_string()).ok();
                 let trailer = reason.map(|reason| (HeaderName::from_static(ERROR_TRAILER), reason));
                 Frame::trailers(HeaderMap::from_iter(trailer))
             });
-            if chunks.send(frame).await.is_err() || has_failed {
+            if chunks.send(Ok(frame)).await.is_err() || has_failed {
                 return;
             }
         }
@@ -182,7 +182,7 @@ async fn feed_snapshot(service: &Service, job: Job, caller_confirms: bool) -> Ha
             registry.note_backup();
         }
     });
-    let mut answer = download(Content::Chunks(waiting), zxid, calendar::wall_ms());
+    let mut answer = download(Content::Streamed { frames, unsent_bytes: None }, zxid, calendar::wall_ms());
     answer.headers_mut().insert(TRAILER, HeaderValue::from_static(ERROR_TRAILER));
     Ok(answer)
 }
@@ -232,11 +232,12 @@ async fn feed_log(service: &Service, job: Job, query: &Query) -> HandlerResult {
     if service.feed_limits.audit_lines.allows(Instant::now()) || offset.is_none() {
         job.audit(AuditResult::Success);
     }
-    // A caller has an offset only after it has stored the previous batch.
+    // A caller has an offset only after it has stored the previous batch. A short batch means that it has
+    // nearly caught up, so its backup counts as current.
     if offset.is_some() && batch.records.len() < BATCH_BYTES {
         service.setup.registry.note_backup();
     }
-    let mut answer = download(whole_with(batch.records, permit), through, now_ms);
+    let mut answer = download(body_holding(batch.records, permit), through, now_ms);
     answer.headers_mut().insert(OFFSET_HEADER, batch.last_offset.into());
     Ok(answer)
 }

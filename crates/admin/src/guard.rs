@@ -73,7 +73,12 @@ const NOT_AS_ENFORCED: Denial = (
      enforce.auth.schemes requires.",
 );
 
-impl HttpCall<'_> {
+impl<'a> HttpCall<'a> {
+    /// The `user:password` of the caller's digest login.
+    pub(crate) fn digest_login(self) -> Option<&'a [u8]> {
+        self.headers.get(AUTHORIZATION)?.as_bytes().strip_prefix(b"digest ")
+    }
+
     /// The caller's identities. As for a client, these are its logins, its address and its certificate.
     /// Fails if the caller has sent logins and none is valid.
     pub(crate) fn identities(self) -> Result<Vec<Id<'static>>, Denial> {
@@ -151,6 +156,7 @@ impl HttpCall<'_> {
     fn reaches_a_client_port(self) -> bool {
         let HttpCall { service, caller, .. } = self;
         let [plain, secure] = (service.setup.client_addresses)();
+        // The TLS port is closed to a caller without a trusted certificate, if it requires one.
         let is_trusted = caller.subject.is_some() || service.cfg.tls.keys.client_auth != ClientAuth::Need;
         let is_reached = |port: SocketAddr| {
             let bound = port.ip().to_canonical();
@@ -168,7 +174,7 @@ pub fn random_secret() -> Option<String> {
 }
 
 /// The local login counts as a super user.
-fn is_super(identities: &[Id<'_>]) -> bool {
+pub(crate) fn is_super(identities: &[Id<'_>]) -> bool {
     identities.iter().any(|id| id.scheme == "super")
 }
 

@@ -23,9 +23,9 @@ pub(crate) async fn answer(call: HttpCall<'_>) -> HandlerResult {
     // The send fails only if the caller has stopped waiting.
     requests.push(Box::new(move |outcome| _ = reply.send(outcome)));
     let Ok(outcome) = tokio::time::timeout(TIMEOUT, outcome).await else {
-        let words =
+        let message =
             format!("no successor within {} s, but the handover may still complete", TIMEOUT.as_secs());
-        return Err(job.fail(StatusCode::GATEWAY_TIMEOUT, words));
+        return Err(job.fail(StatusCode::GATEWAY_TIMEOUT, message));
     };
     match outcome.map_err(|_| job.fail(StatusCode::TOO_MANY_REQUESTS, "too many requests at once"))? {
         Ok(leader) => {

@@ -9,7 +9,7 @@ use super::{
     guard::{HttpCall, HttpCaller},
     handover, listings, origin, page,
     query::Query,
-    route::{CallerCheck, PostCommand, Route},
+    route::{CallerCheck, Route},
     seats::{EvictionPriority, HttpConnections},
     sessions, shed, tree,
 };
@@ -35,7 +35,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 use zkfast_config::admin::Https;
-use zkfast_host::admin::local_login;
+use zkfast_host::admin::{local_login, routes::SESSIONS};
 use zkfast_tls::identity::x509::Certificate;
 
 /// The limit on a request's line and headers.
@@ -75,7 +75,7 @@ async fn serve(
     }
     // A response may be several TLS records. The last must not wait for the acknowledgement of the others.
     let _ = stream.set_nodelay(true);
-    let Ok((local, port)) = stream.local_addr().map(|address| (address.ip(), address.port())) else { return };
+    let Ok(local) = stream.local_addr().map(|address| address.ip()) else { return };
     let caller = HttpCaller { peer, local, is_secure: false, subject: None };
     let mut connection = HttpConnection { service: &service, offer, caller, priority };
     let (tls, quorum_trust, name, tls_reason) = match offer {
@@ -83,10 +83,9 @@ async fn serve(
             let tls = service.security.credentials.as_ref().map(|own| (own, service.cfg.admin.https));
             (tls, service.security.quorum_trust.as_ref(), "AdminServer", "admin.forceHttps is true")
         }
-        Offer::Metrics => {
-            let tls = service.security.metrics_tls.as_ref().filter(|tls| tls.port == port);
-            let tls = tls.map(|tls| (&tls.credentials, tls.https));
-            (tls, None, "metrics provider", "this is metricsProvider.httpsPort")
+        Offer::Metrics(https) => {
+            let tls = service.security.metrics_credentials.as_ref().filter(|_| https != Https::Off);
+            (tls.map(|own| (own, https)), None, "metrics provider", "this is metricsProvider.httpsPort")
         }
     };
     let Some((credentials, https)) = tls else {
@@ -108,7 +107,7 @@ async fn serve(
     };
     match handshake {
         Ok(stream) => {
-            // A certificate proves no identity if another trust store than the clients' has verified it.
+            // A certificate proves an identity only if the clients' trust store has verified it.
             let has_client_trust =
                 service.cfg.tls.keys.trust_store.is_none() || service.cfg.admin.accepts_clients;
             let is_client = has_client_trust && verifier.is_none_or(|verifier| verifier.first_has_accepted());
@@ -139,9 +138,9 @@ impl HttpConnection<'_> {
         let answer = service_fn(|request: Request<Incoming>| async move {
             self.priority.note(request.headers());
             if self.offer == Offer::Everything
-                && let Some(words) = self.misuse_of_browser(&request)
+                && let Some(message) = self.misuse_of_browser(&request)
             {
-                return Ok(plain_text(StatusCode::FORBIDDEN, words));
+                return Ok(plain_text(StatusCode::FORBIDDEN, message));
             }
             Ok::<_, Infallible>(self.answer_or_use_cache(request).await)
         });
@@ -162,6 +161,7 @@ impl HttpConnection<'_> {
         let Self { service, ref caller, .. } = *self;
         let (path, headers) = (request.uri().path(), request.headers());
         let is_browser = origin::is_browser(headers);
+        // Check the host name for the console, and for a browser. Health probes may use any name.
         let is_checked =
             path.starts_with("/console/") || is_browser && !["/livez", "/readyz"].contains(&path);
         // With TLS, the browser itself detects a rebound name, because the certificate does not match it.
@@ -191,11 +191,11 @@ impl HttpConnection<'_> {
         if !is_metrics || request.method() != Method::GET {
             return answer(self, request).await;
         }
-        if let Some(page) = service.recent.lock().await.find(&uri, now) {
+        if let Some(page) = service.metrics_cache.lock().await.find(&uri, now) {
             return page;
         }
         let page = answer(self, request).await;
-        service.recent.lock().await.keep(uri, now, &page);
+        service.metrics_cache.lock().await.keep(uri, now, &page);
         page
     }
 }
@@ -206,10 +206,7 @@ async fn answer(connection: &HttpConnection<'_>, request: Request<Incoming>) -> 
     let (mut head, body) = request.into_parts();
     let query = Query::parse(head.uri.query().unwrap_or_default());
     let (method, path, headers) = (&head.method, head.uri.path(), &mut head.headers);
-    let command = match offer {
-        Offer::Everything => command_of(path, &service.cfg.admin.commands),
-        Offer::Metrics => None,
-    };
+    let command = command_of(path, &service.cfg.admin.commands).filter(|_| offer == Offer::Everything);
     let (route, check) = Route::of(offer, method, path, command);
 
     let may_be_forwarded = check >= CallerCheck::Forwarded && service.cfg.admin.uses_forwarded_for;
@@ -243,32 +240,32 @@ async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Inc
             Some(reason) => plain_text(StatusCode::SERVICE_UNAVAILABLE, &format!("{reason}\n")),
         },
         Route::BackupFeed => feed::answer(call, path).await?,
-        Route::Login => console::logins::answer(call).await,
+        Route::Login => console::logins::answer(call).await.map_err(|error| json_error("login", error))?,
         Route::Tree => tree::answer(call).await,
-        Route::Edit => edit::answer(call, body).await,
+        Route::Edit => edit::answer(call, body).await.map_err(|error| json_error("edit", error))?,
         Route::History => tree::history::answer(call).await?,
-        Route::Export => export::answer(call).await,
+        Route::Export => export::answer(call).await.map_err(|error| json_error("export", error))?,
         Route::Busiest => console::busiest(call).await,
         Route::Status => console::status(service).await,
         Route::File => console::file(path, commands).unwrap_or_else(|| {
-            let words =
+            let message =
                 format!("there is nothing here; the console is at /, the commands are at {commands}\n");
-            plain_text(StatusCode::NOT_FOUND, &words)
+            plain_text(StatusCode::NOT_FOUND, &message)
         }),
         Route::CommandList => text(StatusCode::OK, "text/html;charset=utf-8", page::links(commands)),
-        Route::Sessions => sessions::answer(call).await,
+        Route::Sessions => sessions::answer(call).await.map_err(|error| json_error(SESSIONS, error))?,
         Route::Snapshot => backup::snapshot(call).await?,
         Route::Restore => backup::restore(call, body).await?,
-        Route::Post(PostCommand::Handover) => handover::answer(call).await?,
-        Route::Post(PostCommand::CloseSession) => close_session::answer(call).await?,
-        Route::Post(PostCommand::Shed) => shed::answer(call, body).await?,
+        Route::Handover => handover::answer(call).await?,
+        Route::CloseSession => close_session::answer(call).await?,
+        Route::Shed => shed::answer(call, body).await?,
         Route::Command(name) => run_command(call, name).await,
         Route::NeedsPost(command) => {
-            allowing("POST", json_error(command.name(), (StatusCode::METHOD_NOT_ALLOWED, "use POST")))
+            allowing("POST", json_error(command, (StatusCode::METHOD_NOT_ALLOWED, "use POST")))
         }
         Route::WrongMethod(methods) => {
-            let words = format!("this path allows only {methods}\n");
-            allowing(methods, plain_text(StatusCode::METHOD_NOT_ALLOWED, &words))
+            let message = format!("this path allows only {methods}\n");
+            allowing(methods, plain_text(StatusCode::METHOD_NOT_ALLOWED, &message))
         }
         Route::OnlyMetrics => plain_text(StatusCode::NOT_FOUND, "the numbers are at /metrics\n"),
     })
@@ -294,13 +291,12 @@ async fn run_command(call: HttpCall<'_>, name: &str) -> Answer {
     {
         return json_error(command.names[0], denial);
     }
-    if command.is_listing() {
-        return listings::answer(call.service, command).await;
-    }
-    match call.service.run(command, call.query).await {
-        Ok(reply) => json(StatusCode::OK, &reply),
-        Err(error) => json_error(command.names[0], (StatusCode::OK, error)),
-    }
+    let answer = if command.is_listing() {
+        listings::answer(call.service, command).await
+    } else {
+        call.service.run(command, call.query).await.map(|reply| json(StatusCode::OK, &reply))
+    };
+    answer.unwrap_or_else(|error| json_error(command.names[0], (StatusCode::OK, error)))
 }
 
 fn allowing(methods: &'static str, mut answer: Answer) -> Answer {

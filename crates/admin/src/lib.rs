@@ -47,7 +47,7 @@ use crate::{
 };
 use backup::BackupLimits;
 pub use backup::RestartServer;
-use commands::{Command, Facts, Files};
+use commands::{Command, Facts};
 use console::{Probes, Recording, SAMPLE_EVERY};
 pub use guard::{HttpCaller, Identify, random_secret};
 use output::{catalog, prometheus};
@@ -63,7 +63,7 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 use tokio::sync::{Mutex, Notify, Semaphore, oneshot};
-use zkfast_config::{Config, admin::Https, calendar};
+use zkfast_config::{Config, admin::Https};
 use zkfast_runtime::{metrics, runtime};
 use zkfast_storage::DataDirs;
 use zkfast_tls::Credentials;
@@ -115,29 +115,22 @@ pub struct HttpSecurity {
     /// The quorum's trust store, if the client trust store is the primary one. A caller trusted only by the
     /// quorum's store is accepted without an identity.
     pub quorum_trust: Option<Credentials>,
-    /// The metrics port that uses TLS, if there is one.
-    pub metrics_tls: Option<MetricsTls>,
+    /// The key and trust store of `metricsProvider.httpsPort`, if it is open.
+    pub metrics_credentials: Option<Credentials>,
     /// Host names by which a browser may call this server, beside `admin.allowedHosts`.
     pub own_hosts: Vec<String>,
 }
 
-/// The TLS settings of a port with [`Offer::Metrics`].
-pub struct MetricsTls {
-    /// The port that the listener is bound to.
-    pub port: u16,
-    /// The key and the trust store.
-    pub credentials: Credentials,
-    /// Whether the port also accepts plain HTTP.
-    pub https: Https,
-}
+/// A bound port, and its service.
+pub type HttpPort = (TcpListener, Offer);
 
 /// The service offered on a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Offer {
     /// Commands, metrics and probes.
     Everything,
-    /// `/metrics` alone.
-    Metrics,
+    /// `/metrics` alone, on a port with this use of TLS.
+    Metrics(Https),
 }
 
 /// How long [`Admin::finish`] waits for the replies in progress.
@@ -153,7 +146,7 @@ pub struct Admin {
 
 /// Starts the thread that serves these ports.
 pub fn start(
-    ports: Vec<(TcpListener, Offer)>,
+    ports: Vec<HttpPort>,
     cfg: &Config,
     setup: AdminSetup,
     security: HttpSecurity,
@@ -174,15 +167,15 @@ pub fn start(
         setup,
         security,
         feed_limits: feed::FeedLimits::default(),
-        history: Recording::default(),
+        samples: Mutex::default(),
         probes: Probes::default(),
         export_permit: Arc::new(Semaphore::new(1)),
         history_permit: Arc::new(Semaphore::new(1)),
         parked_sessions: edit::parked::ParkedSessions::default(),
-        large_values: Arc::new(Semaphore::new(tree::LARGE_VALUES_MAX)),
+        value_permits: Arc::new(Semaphore::new(tree::LARGE_VALUES_MAX)),
         child_pages: tree::ChildPages::default(),
         tickets: console::logins::LoginTickets::default(),
-        recent: Mutex::default(),
+        metrics_cache: Mutex::default(),
         session_listing: Mutex::default(),
     });
     for (listener, _) in &ports {
@@ -193,8 +186,8 @@ pub fn start(
         runtime.block_on(async {
             let open = Arc::new(seats::HttpConnections::default());
             for (listener, offer) in ports {
-                if offer == Offer::Everything {
-                    drop(tokio::spawn(probe(Arc::clone(&service))));
+                if offer == Offer::Everything && service.cfg.is_distributed() {
+                    drop(tokio::spawn(Probes::run(Arc::clone(&service))));
                 }
                 match tokio::net::TcpListener::from_std(listener) {
                     Ok(listener) => {
@@ -236,13 +229,6 @@ impl Drop for Admin {
     }
 }
 
-/// Probes the other members until the thread stops.
-async fn probe(service: Arc<Service>) {
-    if service.cfg.is_distributed() {
-        service.probes.run(service.cfg.clone(), Arc::clone(&service.setup.registry)).await;
-    }
-}
-
 /// Takes the console's samples until the thread stops.
 async fn take_samples(service: Arc<Service>) {
     let mut ticks = tokio::time::interval(SAMPLE_EVERY);
@@ -259,7 +245,7 @@ async fn take_samples(service: Arc<Service>) {
         service.tickets.expire(Instant::now());
         registry.look_at_cpu();
         memory::give_back_if_requested();
-        service.history.note(Instant::now(), registry.totals(), &registry.status(Word::Ruok));
+        service.samples.lock().await.note(Instant::now(), registry.totals(), &registry.status(Word::Ruok));
     }
 }
 
@@ -276,15 +262,15 @@ struct Service {
     hosts: origin::AllowedHosts,
     backup_limits: BackupLimits,
     feed_limits: feed::FeedLimits,
-    history: Recording,
+    samples: Mutex<Recording>,
     probes: Probes,
     export_permit: Arc<Semaphore>,
     history_permit: Arc<Semaphore>,
     parked_sessions: edit::parked::ParkedSessions,
-    large_values: Arc<Semaphore>,
+    value_permits: Arc<Semaphore>,
     child_pages: tree::ChildPages,
     tickets: console::logins::LoginTickets,
-    recent: Mutex<recent::RecentPages>,
+    metrics_cache: Mutex<recent::RecentPages>,
     /// Held while sessions are listed.
     session_listing: Mutex<()>,
 }
@@ -311,10 +297,9 @@ impl Service {
             }
             _ => {}
         }
-        let status = self.status(command.word).await?;
-        let files = if command.reads_disk { self.files(&status).await? } else { Files::default() };
-        let configuration = &self.configuration;
-        Ok(command.answer(&Facts { status: &status, configuration, files, now_ms: calendar::wall_ms() }))
+        let mut status = self.status(command.word).await?;
+        let last_snapshot = if command.reads_disk { self.read_disk(&mut status).await? } else { None };
+        Ok(command.answer(&Facts { status: &status, configuration: &self.configuration, last_snapshot }))
     }
 
     /// The metrics for Prometheus.
@@ -362,7 +347,7 @@ impl Service {
     }
 
     /// A read handle on the tree, for this thread or one that it starts.
-    async fn handle(&self, wanted: ReadHandleKind) -> Result<ReadHandle, String> {
+    async fn read_handle(&self, wanted: ReadHandleKind) -> Result<ReadHandle, String> {
         let answered = Arc::new(Notify::new());
         let wake = Arc::clone(&answered);
         let handle_request = Arc::new(ReadHandleRequest::new(wanted, Box::new(move || wake.notify_one())));
@@ -377,24 +362,24 @@ impl Service {
 
     /// A reader of individual nodes.
     async fn reader(&self) -> Result<Reader, String> {
-        match self.handle(ReadHandleKind::Reader).await? {
+        match self.read_handle(ReadHandleKind::Reader).await? {
             ReadHandle::Reader(reader) => Ok(reader),
             _ => unreachable!("a reader was asked for"),
         }
     }
 
-    /// The files in the server's directories.
-    async fn files(&self, status: &StatusSnapshot) -> Result<Files, String> {
+    /// Sets the sizes of the directories in `status`, and returns the [`last_snapshot`].
+    async fn read_disk(&self, status: &mut StatusSnapshot) -> Result<Option<(Zxid, u64)>, String> {
         let (dirs, settings) = (self.setup.dirs.clone(), status.settings.clone());
-        let reading = tokio::task::spawn_blocking(move || Files {
-            data_bytes: directory_bytes(&settings.data_dir),
-            log_bytes: directory_bytes(&settings.data_log_dir),
-            snapshot: last_snapshot(&dirs),
+        let reading = tokio::task::spawn_blocking(move || {
+            let sizes = (directory_bytes(&settings.data_dir), directory_bytes(&settings.data_log_dir));
+            (sizes, last_snapshot(&dirs))
         });
-        match tokio::time::timeout(TIMEOUT, reading).await {
-            Ok(Ok(files)) => Ok(files),
-            _ => Err(format!("the disk has not answered within {} s", TIMEOUT.as_secs())),
-        }
+        let Ok(Ok((sizes, snapshot))) = tokio::time::timeout(TIMEOUT, reading).await else {
+            return Err(format!("the disk has not answered within {} s", TIMEOUT.as_secs()));
+        };
+        status.directory_bytes = sizes;
+        Ok(snapshot)
     }
 }
 

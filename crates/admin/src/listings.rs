@@ -3,8 +3,8 @@
 
 use super::{
     Service,
-    commands::{Command, Facts, Files},
-    content::{Answer, Content, json_bytes, json_content, json_error, whole_with},
+    commands::{Command, Facts},
+    content::{Answer, body_holding, json_bytes, json_content},
 };
 use crate::{
     metrics::{
@@ -15,7 +15,6 @@ use crate::{
     reply::success,
     runtime::{gather::Gather, memory},
 };
-use hyper::StatusCode;
 use serde::Serialize;
 use std::io::Write;
 use tokio::sync::oneshot;
@@ -32,37 +31,27 @@ struct WatchTotals {
 }
 
 /// The answer to a command for which [`Command::is_listing`] holds.
-pub(crate) async fn answer(service: &Service, command: &'static Command) -> Answer {
-    match print_listing(service, command).await {
-        Ok(body) => json_content(body),
-        Err(error) => json_error(command.names[0], (StatusCode::OK, error)),
-    }
-}
-
-async fn print_listing(service: &Service, command: &'static Command) -> Result<Content, String> {
+pub(crate) async fn answer(service: &Service, command: &'static Command) -> Result<Answer, String> {
     let gather = service.gather(command.word).await?.ok_or(super::commands::NOT_SERVING)?;
-    let status = service.setup.registry.status(command.word);
-    let files = if command.reads_disk { service.files(&status).await? } else { Files::default() };
+    let mut status = service.setup.registry.status(command.word);
+    if command.reads_disk {
+        service.read_disk(&mut status).await?;
+    }
     let (sender, printed) = oneshot::channel();
     let work = move || {
-        let json = print(command, &gather, status, files);
+        let json = print(command, &gather, status);
         memory::give_back();
         // The body keeps its listing alive until it is sent: the server's next listing waits for that.
-        let body = json.map(|json| whole_with(json, gather));
+        let answer = json.map(|json| json_content(body_holding(json, gather)));
         // The caller may have gone.
-        let _ = sender.send(body);
+        let _ = sender.send(answer);
     };
     let thread = std::thread::Builder::new().name("listing".to_owned()).spawn(work);
     thread.map_err(|error| format!("cannot spawn a thread for this answer: {error}"))?;
     printed.await.map_err(|_| "the answer could not be printed".to_owned())?
 }
 
-fn print(
-    command: &Command,
-    gather: &Gather,
-    mut status: StatusSnapshot,
-    files: Files,
-) -> Result<Vec<u8>, String> {
+fn print(command: &Command, gather: &Gather, mut status: StatusSnapshot) -> Result<Vec<u8>, String> {
     let (name, watches) = (command.names[0], gather.take_watches());
     match command.word {
         Word::Wchp | Word::Wchc if let Some(notice) = gather.truncation_notice() => Err(notice),
@@ -77,8 +66,8 @@ fn print(
         }
         _ => {
             gather.fill(&mut status);
-            // No listing shows the present time.
-            let mut reply = command.answer(&Facts { status: &status, configuration: "", files, now_ms: 0 });
+            let mut reply =
+                command.answer(&Facts { status: &status, configuration: "", last_snapshot: None });
             reply.error = gather.truncation_notice().or(reply.error);
             Ok(json_bytes(&reply))
         }

@@ -27,8 +27,9 @@ pub struct PurgeThread {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Whether old files are purged by default, without configuration. Call it before anything is written to the directories.
-pub fn is_unasked(keys: &PurgeKeys, dirs: &DataDirs) -> bool {
+/// Decides and logs whether old files are purged although no key asks for it. Call it before anything is
+/// written to the directories.
+pub fn decide_default_purging(keys: &PurgeKeys, dirs: &DataDirs) -> bool {
     let answer = origin::note(dirs).and_then(|()| origin::purges_by_default(keys, dirs));
     if let Err(error) = &answer {
         log::warn!(
@@ -36,26 +37,28 @@ pub fn is_unasked(keys: &PurgeKeys, dirs: &DataDirs) -> bool {
             dirs.snapshots.display()
         );
     }
-    let is_unasked = answer.unwrap_or(false);
-    if is_unasked {
+    let has_default_purging = answer.unwrap_or(false);
+    if has_default_purging {
         log::info!(
             "zkfast created {}, so it keeps the newest {KEPT_MIN} snapshots there and the logs after them, and deletes \
              older files once they exceed historyRetention. autopurge.purgeInterval=0 in zoo.cfg keeps everything",
             dirs.snapshots.display()
         );
     }
-    is_unasked
+    has_default_purging
 }
 
 /// Starts the thread that purges at the configured interval. Without an interval, it purges once if
-/// [`is_unasked`] is set. Returns `None` if purging is off.
+/// `has_default_purging` is true. Returns `None` if purging is off.
 pub fn start(
     keys: &PurgeKeys,
-    is_unasked: bool,
+    has_default_purging: bool,
     dirs: &DataDirs,
     mark: Arc<PurgeMark>,
 ) -> io::Result<Option<PurgeThread>> {
-    let Some(interval) = keys.interval.or(is_unasked.then_some(Duration::MAX)) else { return Ok(None) };
+    let Some(interval) = keys.interval.or(has_default_purging.then_some(Duration::MAX)) else {
+        return Ok(None);
+    };
     let (dirs, kept) = (dirs.clone(), keys.retain_count as usize);
     run_periodically(interval, move || purge_once(&dirs, kept, &mark)).map(Some)
 }
@@ -154,7 +157,7 @@ mod tests {
             }
             let text = format!("dataDir={}\n{line}", data.display());
             let cfg = Config::parse(None, text.as_bytes(), &JavaFlags::default(), None).expect("good");
-            assert_eq!(is_unasked(&cfg.purging, &dirs), expected, "{name}");
+            assert_eq!(decide_default_purging(&cfg.purging, &dirs), expected, "{name}");
         };
         check("new", None, "", true);
         check("never", None, "autopurge.purgeInterval=0\n", false);

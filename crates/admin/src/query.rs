@@ -1,5 +1,6 @@
 //! The arguments of a request over HTTP.
 
+use hyper::StatusCode;
 use zkfast_wire::Zxid;
 
 /// The parsed query string.
@@ -16,6 +17,13 @@ impl Query {
     /// The first value of this name.
     pub(crate) fn get(&self, wanted: &str) -> Option<&str> {
         self.0.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str())
+    }
+
+    /// The parameters `path` and `through`. The latter is a zxid, and is required unless it has a `default`.
+    pub(crate) fn path_and_through(&self, default: Option<Zxid>) -> Result<(&str, Zxid), (StatusCode, &str)> {
+        let path = self.get("path").filter(|path| path.starts_with('/'));
+        let message = "path must begin with /, and through must be a zxid such as 0x1f.";
+        path.zip(self.get("through").map_or(default, parse_zxid)).ok_or((StatusCode::BAD_REQUEST, message))
     }
 }
 

@@ -9,24 +9,6 @@ use zkfast_host::admin::routes;
 
 const READ_METHODS: &str = "GET, HEAD";
 
-/// A command that disturbs clients, and therefore needs POST.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum PostCommand {
-    Handover,
-    CloseSession,
-    Shed,
-}
-
-impl PostCommand {
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Handover => routes::HANDOVER,
-            Self::CloseSession => routes::CLOSE_SESSION,
-            Self::Shed => shed::NAMES[0],
-        }
-    }
-}
-
 /// The handler of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Route<'a> {
@@ -47,10 +29,13 @@ pub(crate) enum Route<'a> {
     Sessions,
     Snapshot,
     Restore,
-    Post(PostCommand),
+    Handover,
+    CloseSession,
+    Shed,
     /// Any other command, known or not.
     Command(&'a str),
-    NeedsPost(PostCommand),
+    /// The command with this name needs POST, and the request has another method.
+    NeedsPost(&'static str),
     /// The path allows only these methods.
     WrongMethod(&'static str),
     /// The metrics port has no other page.
@@ -79,11 +64,15 @@ const OWN_HANDLERS: &[(&str, Route<'static>)] = &[
     ("restore", Route::Restore),
     ("rest", Route::Restore),
     (routes::SESSIONS, Route::Sessions),
-    (routes::HANDOVER, Route::Post(PostCommand::Handover)),
-    (routes::CLOSE_SESSION, Route::Post(PostCommand::CloseSession)),
-    (shed::NAMES[0], Route::Post(PostCommand::Shed)),
-    (shed::NAMES[1], Route::Post(PostCommand::Shed)),
+    (routes::HANDOVER, Route::Handover),
+    (routes::CLOSE_SESSION, Route::CloseSession),
+    (shed::NAMES[0], Route::Shed),
+    (shed::NAMES[1], Route::Shed),
 ];
+
+fn find(table: &[(&str, Route<'static>)], name: &str) -> Option<Route<'static>> {
+    table.iter().find(|(own, _)| *own == name).map(|(_, route)| *route)
+}
 
 /// The steps that identify a caller before the handler runs. Each variant includes the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -104,16 +93,17 @@ impl<'a> Route<'a> {
         path: &str,
         command: Option<&'a str>,
     ) -> (Self, CallerCheck) {
-        let page = Self::of_page(path);
-        let command = command.map(Self::of_command);
+        let page = find(PAGES, path);
+        let command = command.map(|name| find(OWN_HANDLERS, name).unwrap_or(Self::Command(name)));
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         let route = match offer {
-            Offer::Metrics if !is_read => Self::WrongMethod(READ_METHODS),
-            Offer::Metrics if page == Some(Self::Metrics) => Self::Metrics,
-            Offer::Metrics => Self::OnlyMetrics,
+            Offer::Metrics(_) if !is_read => Self::WrongMethod(READ_METHODS),
+            Offer::Metrics(_) if page == Some(Self::Metrics) => Self::Metrics,
+            Offer::Metrics(_) => Self::OnlyMetrics,
             Offer::Everything if method == Method::POST => Self::of_post(page, command),
-            Offer::Everything => match command {
-                Some(Self::Post(command)) => Self::NeedsPost(command),
+            Offer::Everything => match command.and_then(Self::post_only_name) {
+                Some(name) => Self::NeedsPost(name),
+                // Neither a read nor POST. The refusal lists the methods that this path allows.
                 _ if !is_read => match Self::of_post(page, command) {
                     Self::Login => Self::WrongMethod("POST"),
                     Self::WrongMethod(methods) => Self::WrongMethod(methods),
@@ -129,20 +119,22 @@ impl<'a> Route<'a> {
         (route, check)
     }
 
-    fn of_page(path: &str) -> Option<Self> {
-        PAGES.iter().find(|(own, _)| *own == path).map(|(_, route)| *route)
-    }
-
-    fn of_command(name: &'a str) -> Self {
-        OWN_HANDLERS.iter().find(|(own, _)| *own == name).map_or(Self::Command(name), |(_, route)| *route)
-    }
-
     fn of_post(page: Option<Self>, command: Option<Self>) -> Self {
         match (page, command) {
             (Some(Self::Login), _) => Self::Login,
             (Some(Self::Tree), _) => Self::Edit,
-            (_, Some(command @ (Self::Restore | Self::Post(_)))) => command,
+            (_, Some(command)) if command == Self::Restore || command.post_only_name().is_some() => command,
             _ => Self::WrongMethod(READ_METHODS),
+        }
+    }
+
+    /// The name of a command that disturbs clients, and therefore needs POST.
+    fn post_only_name(self) -> Option<&'static str> {
+        match self {
+            Self::Handover => Some(routes::HANDOVER),
+            Self::CloseSession => Some(routes::CLOSE_SESSION),
+            Self::Shed => Some(shed::NAMES[0]),
+            _ => None,
         }
     }
 
@@ -152,9 +144,9 @@ impl<'a> Route<'a> {
                 CallerCheck::Ticket
             }
             Self::Login | Self::Tree | Self::Edit | Self::History | Self::Export => CallerCheck::Ticket,
-            Self::Busiest | Self::Sessions | Self::Post(PostCommand::CloseSession) => CallerCheck::Ticket,
+            Self::Busiest | Self::Sessions | Self::CloseSession => CallerCheck::Ticket,
             Self::BackupFeed | Self::Snapshot | Self::Restore => CallerCheck::Forwarded,
-            Self::Post(PostCommand::Handover | PostCommand::Shed) => CallerCheck::Forwarded,
+            Self::Handover | Self::Shed => CallerCheck::Forwarded,
             Self::Metrics | Self::Liveness | Self::Readiness => CallerCheck::Peer,
             Self::Status | Self::File | Self::CommandList | Self::Command(_) => CallerCheck::Peer,
             Self::NeedsPost(_) | Self::WrongMethod(_) | Self::OnlyMetrics => CallerCheck::Peer,

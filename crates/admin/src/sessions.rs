@@ -10,7 +10,7 @@
 use super::{
     Service,
     commands::NOT_SERVING,
-    content::{Answer, HttpError, json_error, text},
+    content::{Answer, HttpError, text},
     guard::HttpCall,
     query::Query,
 };
@@ -46,17 +46,12 @@ const IDENTITY_CHARS_MAX: usize = 128;
 
 /// `GET /commands/sessions?sort=rate&limit=100&filter=TEXT&addresses=opened`. Identities are not public, so
 /// the caller must be an administrator.
-pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    match checked_list(call).await {
-        Ok(body) => text(StatusCode::OK, "application/json", body),
-        Err(error) => json_error(SESSIONS, error),
-    }
-}
-
-async fn checked_list(call: HttpCall<'_>) -> Result<String, HttpError> {
+pub(crate) async fn answer(call: HttpCall<'_>) -> Result<Answer, HttpError> {
     call.administrator().await?;
-    let wanted = WantedListing::parse(call.query).map_err(|words| (StatusCode::BAD_REQUEST, words))?;
-    list(call.service, &wanted).await.map_err(|words| HttpError(StatusCode::SERVICE_UNAVAILABLE, words))
+    let wanted = WantedListing::parse(call.query).map_err(|message| (StatusCode::BAD_REQUEST, message))?;
+    let body =
+        list(call.service, &wanted).await.map_err(|message| (StatusCode::SERVICE_UNAVAILABLE, message))?;
+    Ok(text(StatusCode::OK, "application/json", body))
 }
 
 struct WantedListing {
@@ -84,7 +79,7 @@ impl WantedListing {
     }
 }
 
-/// The counters of each connection when it was last seen.
+/// The counters of each connection when it was last seen: opened sessions, requests and bytes.
 #[derive(Default)]
 struct LastCounters(HashMap<ConnectionId, [u64; 3]>);
 

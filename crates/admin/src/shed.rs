@@ -36,12 +36,12 @@ pub(crate) async fn answer(call: HttpCall<'_>, body: Incoming) -> HandlerResult 
         Ok(Err(error)) => Err(unreadable(error)),
         Err(error) => Err(unreadable(error)),
     };
-    let percentage = percentage.map_err(|words| job.fail(StatusCode::BAD_REQUEST, words))?;
+    let percentage = percentage.map_err(|message| job.fail(StatusCode::BAD_REQUEST, message))?;
     let service = Arc::clone(call.service);
     detach(NAMES[0], async move {
         let count = Arc::new(AtomicUsize::new(0));
         let shed = service.run_task(OperatorTask::Shed { percentage, count: Arc::clone(&count) }).await;
-        shed.map_err(|words| job.fail(StatusCode::SERVICE_UNAVAILABLE, words))?;
+        shed.map_err(|message| job.fail(StatusCode::SERVICE_UNAVAILABLE, message))?;
         let count = count.load(Relaxed);
         log::info!("Shed {count} connections ({percentage}%), as {} asked.", job.caller());
         Ok(job.succeed(ShedFields { connections_shed: count, percentage_requested: percentage }))
@@ -74,7 +74,7 @@ mod tests {
         for value in ["-1", "101", "356", "1e99", "\"half\"", "\"NaN\"", "null"] {
             assert_eq!(parse(value), Err("Percentage must be between 0 and 100".to_owned()), "{value}");
         }
-        assert!(parse("").is_err_and(|words| words.starts_with("Invalid JSON")));
+        assert!(parse("").is_err_and(|message| message.starts_with("Invalid JSON")));
         for body in ["", "{}", "[25]"] {
             assert_eq!(
                 parse_percentage(body.as_bytes()),

@@ -103,11 +103,6 @@ impl SharedCoreState {
         }
     }
 
-    /// Whether the tree and the connections fit into `budget`.
-    pub(crate) fn fits(&self, budget: zkfast_config::MemoryBudget) -> bool {
-        self.ledger.fits(budget)
-    }
-
     /// Whether the listing of watches or sessions in `gather` may begin. The server makes one at a time, and
     /// a listing ends when its `Gather` is dropped.
     pub(crate) fn begin_listing(&self, gather: &Arc<Gather>, now_ms: u64) -> bool {

@@ -60,7 +60,7 @@ pub(super) fn open(
     options: &ServeOptions,
     dirs: &DataDirs,
     bell: &Doorbell,
-    purged: Arc<PurgeMark>,
+    purge_mark: Arc<PurgeMark>,
 ) -> Result<OpenedData, StartError> {
     let cfg = &options.cfg;
     known_members::check_standalone(cfg)?;
@@ -70,8 +70,8 @@ pub(super) fn open(
         needed_log::clear(&dirs.snapshots).map_err(refused)?;
     }
     let growth = start_prefaulting();
-    let (is_member, may_form_ensemble) =
-        (options.ensemble.is_some(), directories::is_vouched(&cfg.storage, dirs));
+    let is_member = options.ensemble.is_some();
+    let may_form_ensemble = directories::is_vouched(&cfg.storage, dirs);
     // Each call draws a new hash seed.
     let tree_config = || TreeConfig { growth: growth.clone(), ..directories::tree_config(cfg, is_member) };
     let recovery = directories::recovery_options(cfg, is_member, may_form_ensemble);
@@ -116,37 +116,36 @@ pub(super) fn open(
             // The tree's membership is older than the server lines, and a snapshot would spread it.
             recovered.tree.set_config(&own.to_string(), Zxid(own.version), calendar::wall_ms());
         }
+        // With db.autocreate=false, an empty directory may mean lost data, so such a member must not vote.
         config.votes_empty = !(recovery.doubts_empty && recovered.is_empty());
         config.is_repair_enabled = cfg.storage.auto_repair;
         config.health =
             StartHealth { is_declared_new: may_form_ensemble && !cfg.storage.create_database, ..health };
         history.members = logged.map(|lines| lines.to_string().into());
-        Ok((settings, config, history))
+        let (keys, mut masters) = (&settings.keys, settings.keys.observer_masters);
+        masters.seed = RandomState::new().hash_one(settings.me);
+        config.observer_masters = keys.observer_master_port.and(Some(masters));
+        config.extensions = keys.extensions;
+        Ok((keys, config, history))
     });
     let membership = membership.transpose()?;
     remove_initialize_file(&dirs.initialize_file())?;
     let log_config = log_config(options, dirs);
     let log = TxnLog::open(log_config.clone(), recovered.last, bell.wake_fd()).map_err(refused)?;
     let member = match membership {
-        Some((settings, mut config, history)) => {
-            let (keys, mut masters) = (&settings.keys, settings.keys.observer_masters);
-            masters.seed = RandomState::new().hash_one(settings.me);
-            config.observer_masters = keys.observer_master_port.and(Some(masters));
-            config.extensions = keys.extensions;
-            Some(MemberOptions {
-                config,
-                recovered: history,
-                log: log_config.clone(),
-                tree: tree_config(),
-                recovery,
-                leader_serves: keys.leader_serves,
-                local_sessions: keys.local_sessions.then_some(keys.upgrades_local_sessions),
-                read_only: keys.read_only_mode,
-                snapshot_size_factor: keys.snapshot_size_factor,
-                log_files: member::log_files(dirs).map_err(refused)?,
-                purged: Arc::clone(&purged),
-            })
-        }
+        Some((keys, config, history)) => Some(MemberOptions {
+            config,
+            recovered: history,
+            log: log_config.clone(),
+            tree: tree_config(),
+            recovery,
+            leader_serves: keys.leader_serves,
+            local_sessions: keys.local_sessions.then_some(keys.upgrades_local_sessions),
+            read_only: keys.read_only_mode,
+            snapshot_size_factor: keys.snapshot_size_factor,
+            log_files: member::log_files(dirs).map_err(refused)?,
+            purged: Arc::clone(&purge_mark),
+        }),
         None => None,
     };
     let loaded = recovered.snapshot.as_ref();
@@ -160,7 +159,7 @@ pub(super) fn open(
         loaded_bytes: loaded.map_or(0, |used| used.bytes),
         loaded_zxid: loaded.map_or(Zxid::ZERO, |used| used.zxid),
         replayed: start.records,
-        purges: Some(purged),
+        purges: Some(purge_mark),
         ..when_to_snapshot(&cfg.storage, dirs)
     };
     Ok(OpenedData {

@@ -68,7 +68,12 @@ fn start_core(
         }
         // An embedding program may unwind. A server that has lost a core would keep its ports and could not be stopped.
         if let Err(failure) = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| std::process::abort()) {
-            exit_after_log_failure(&failure);
+            // Exit before anything else can be acknowledged.
+            log::error!(
+                "the transaction log failed: {failure}. Nothing after the last completed flush was acknowledged, \
+                 unless forceSync=no. The server stops now; check the disk, then start it again."
+            );
+            std::process::exit(1);
         }
     };
     std::thread::Builder::new().name(name).spawn(run).map_err(StartError::thread)
@@ -94,15 +99,6 @@ fn run_on_one_thread(
     }
     client.close_all();
     pipeline.finish()
-}
-
-/// Exits after a failure of the transaction log, before anything else can be acknowledged.
-fn exit_after_log_failure(failure: &LogFailure) -> ! {
-    log::error!(
-        "the transaction log failed: {failure}. Nothing after the last completed flush was acknowledged, \
-         unless forceSync=no. The server stops now; check the disk, then start it again."
-    );
-    std::process::exit(1);
 }
 
 /// Joins the threads of the cores, the pipeline's first. The log is closed then, so a client core whose

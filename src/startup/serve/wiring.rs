@@ -6,7 +6,7 @@ use crate::{
     peers::{LinkOptions, Links, SystemNames},
     pipeline::{
         IntegrityOptions, MemberOptions, MemberSetup, Pipeline, PipelineLanes, PipelineOptions,
-        PipelineSetup, ReapPolicy, SnapshotPolicy,
+        PipelineSetup, ReapPolicy,
     },
     runtime::{
         handover::HandoverRequests,
@@ -110,8 +110,25 @@ impl Wiring<'_> {
             None
         };
         let cfg = &self.options.cfg;
+        let options = PipelineOptions {
+            server_id: cfg.server_id.unwrap_or(ServerId(1)),
+            tick_ms: cfg.sessions.tick_ms,
+            standalone_sync_limit_ticks: cfg.member.protocol.sync_limit_ticks,
+            flush_warning_ms: cfg.storage.flush_warning_ms,
+            busy_polls: busy_polls(self.options),
+            reaping: ReapPolicy {
+                interval_ms: cfg.tree.container_check_interval_ms.into(),
+                per_minute_max: cfg.tree.container_deletes_per_minute_max.into(),
+                never_used_ms: cfg.tree.container_never_used_ms_max,
+            },
+            snapshots,
+            dirs: self.dirs.clone(),
+            lease: Arc::clone(&self.shared.lease),
+            audit: self.core_config.reporting.audit.clone(),
+            stage_times: self.core_config.reporting.stage_times.clone(),
+        };
         Pipeline::new(PipelineSetup {
-            options: self.pipeline_options(snapshots),
+            options,
             budget: cfg.memory_limit.budget(),
             clock: self.core_config.clock,
             registry: Arc::clone(&self.shared.registry),
@@ -157,26 +174,5 @@ impl Wiring<'_> {
             members_listener: members::listener(cfg, settings.me, &self.ports, &self.shared.registry)
                 .map_err(StartError::thread)?,
         })
-    }
-
-    fn pipeline_options(&self, snapshots: SnapshotPolicy) -> PipelineOptions {
-        let cfg = &self.options.cfg;
-        PipelineOptions {
-            server_id: cfg.server_id.unwrap_or(ServerId(1)),
-            tick_ms: cfg.sessions.tick_ms,
-            standalone_sync_limit_ticks: cfg.member.protocol.sync_limit_ticks,
-            flush_warning_ms: cfg.storage.flush_warning_ms,
-            busy_polls: busy_polls(self.options),
-            reaping: ReapPolicy {
-                interval_ms: cfg.tree.container_check_interval_ms.into(),
-                per_minute_max: cfg.tree.container_deletes_per_minute_max.into(),
-                never_used_ms: cfg.tree.container_never_used_ms_max,
-            },
-            snapshots,
-            dirs: self.dirs.clone(),
-            lease: Arc::clone(&self.shared.lease),
-            audit: self.core_config.reporting.audit.clone(),
-            stage_times: self.core_config.reporting.stage_times.clone(),
-        }
     }
 }

@@ -64,21 +64,18 @@ pub(super) async fn list(
     })
     .await?;
     keep_busiest(&mut rows);
-    Ok(BusiestConnections { connections: rows.iter().map(row).collect(), connection_count: count })
-}
-
-fn row(connection: &ConnectionStatus) -> ConnectionRow {
-    ConnectionRow {
-        address: connection.peer.to_string(),
-        outstanding: connection.outstanding,
-        received: connection.received,
-        sent: connection.sent,
-        session: connection.session.as_ref().map(|session| SessionFields {
+    let connections = rows.into_iter().map(|row| ConnectionRow {
+        address: row.peer.to_string(),
+        outstanding: row.outstanding,
+        received: row.received,
+        sent: row.sent,
+        session: row.session.map(|session| SessionFields {
             id: session.id.to_string(),
             established_ms: session.established_ms,
             timeout_ms: session.timeout_ms,
             mean_latency_ms: session.latency_ms[MEAN_LATENCY],
             last_operation: session.last_operation,
         }),
-    }
+    });
+    Ok(BusiestConnections { connections: connections.collect(), connection_count: count })
 }

@@ -3,14 +3,12 @@
 
 use crate::metrics::{
     histogram::Reading,
-    mutex::locked,
     snapshot::{StatusSnapshot, Totals},
 };
 use serde::Serialize;
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, VecDeque},
-    sync::Mutex,
     time::{Duration, Instant},
 };
 
@@ -75,34 +73,30 @@ impl RecentReasons {
     /// The sum of each reason, and the time since it last grew. The largest sum is first.
     fn rows(&self, now: Instant) -> Vec<ReasonSum> {
         let mut sums = BTreeMap::new();
-        for (at, reason, amount) in &self.0 {
-            let (sum, last) = sums.entry(*reason).or_insert((0, *at));
-            (*sum, *last) = (*sum + amount, *at);
+        for &(at, reason, amount) in &self.0 {
+            let row = sums.entry(reason).or_insert(ReasonSum { reason, sum: 0, age_ms: 0 });
+            (row.sum, row.age_ms) = (row.sum + amount, now.duration_since(at).as_millis() as u64);
         }
-        let mut rows = Vec::from_iter(sums);
-        rows.sort_by_key(|(_, (sum, _))| Reverse(*sum));
-        let age_ms = |at| now.duration_since(at).as_millis() as u64;
-        rows.into_iter().map(|(reason, (sum, at))| ReasonSum { reason, sum, age_ms: age_ms(at) }).collect()
+        let mut rows = Vec::from_iter(sums.into_values());
+        rows.sort_by_key(|row| Reverse(row.sum));
+        rows
     }
 }
 
 /// The last samples, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Recording(Mutex<Recorder>);
-
-#[derive(Debug, Default)]
-struct Recorder {
+pub(crate) struct Recording {
     samples: VecDeque<(Instant, Sample)>,
     write_pauses: RecentReasons,
     disconnects: RecentReasons,
+    /// The time and the totals of the last sample.
     last: Option<(Instant, Totals)>,
 }
 
 impl Recording {
     /// Adds a sample. `totals` count from the server's start, and `srst` does not reset them.
-    pub(crate) fn note(&self, now: Instant, totals: Totals, status: &StatusSnapshot) {
-        let mut recorder = locked(&self.0);
-        if let Some((then, before)) = &recorder.last {
+    pub(crate) fn note(&mut self, now: Instant, totals: Totals, status: &StatusSnapshot) {
+        if let Some((then, before)) = &self.last {
             let between = totals.since(before);
             let seconds = now.duration_since(*then).as_secs_f64().max(0.001);
             let p99_us = |reading: &Reading| (reading.count() > 0).then(|| reading.quantile(0.99) / 1000);
@@ -114,32 +108,31 @@ impl Recording {
                 flush_us: p99_us(&between.flush_latency),
                 outstanding: status.outstanding,
             };
-            if recorder.samples.len() == SAMPLES_MAX {
-                recorder.samples.pop_front();
+            if self.samples.len() == SAMPLES_MAX {
+                self.samples.pop_front();
             }
-            recorder.samples.push_back((now, sample));
-            let (oldest, _) = recorder.samples[0];
-            recorder.write_pauses.note(now, &between.write_pauses, oldest);
-            recorder.disconnects.note(now, &between.disconnects, oldest);
+            self.samples.push_back((now, sample));
+            let (oldest, _) = self.samples[0];
+            self.write_pauses.note(now, &between.write_pauses, oldest);
+            self.disconnects.note(now, &between.disconnects, oldest);
         }
-        recorder.last = Some((now, totals));
+        self.last = Some((now, totals));
     }
 
     /// All samples, and the newest.
     pub(super) fn read(&self) -> (SampleColumns, Sample) {
-        let recorder = locked(&self.0);
-        let samples = || recorder.samples.iter().map(|(_, sample)| sample);
+        let samples = || self.samples.iter().map(|(_, sample)| sample);
         let columns = SampleColumns {
             every_ms: SAMPLE_EVERY.as_millis() as u64,
-            age_ms: recorder.samples.iter().map(|(at, _)| at.elapsed().as_millis() as u64).collect(),
+            age_ms: self.samples.iter().map(|(at, _)| at.elapsed().as_millis() as u64).collect(),
             reads: samples().map(|sample| sample.reads.round() as u64).collect(),
             writes: samples().map(|sample| sample.writes.round() as u64).collect(),
             read_us: samples().map(|sample| sample.read_us).collect(),
             write_us: samples().map(|sample| sample.write_us).collect(),
             flush_us: samples().map(|sample| sample.flush_us).collect(),
             outstanding: samples().map(|sample| sample.outstanding).collect(),
-            write_pause_ms: recorder.write_pauses.rows(Instant::now()),
-            client_disconnects: recorder.disconnects.rows(Instant::now()),
+            write_pause_ms: self.write_pauses.rows(Instant::now()),
+            client_disconnects: self.disconnects.rows(Instant::now()),
         };
         (columns, samples().next_back().copied().unwrap_or_default())
     }

@@ -6,8 +6,8 @@
 //! browsers send cookies to every port of a host, and on behalf of other pages.
 
 use crate::{
-    content::{Answer, HttpError, json, json_error},
-    guard::{Denial, HttpCall, HttpCaller, random_secret},
+    content::{Answer, HttpError, json},
+    guard::{Denial, HttpCall, HttpCaller, is_super, random_secret},
     metrics::mutex::locked,
     reply::success,
     tree::{ReadAccess, visitor},
@@ -24,7 +24,6 @@ use std::{
     time::{Duration, Instant},
 };
 use subtle::ConstantTimeEq;
-use zkfast_client::path;
 use zkfast_tree::NodeRef;
 
 const TICKET_HEADER: &str = "x-console-ticket";
@@ -113,20 +112,15 @@ enum LoginReply {
 
 /// `POST /console/login` issues a ticket, or renews the request's ticket, and reports whether the caller is
 /// an administrator. `?out=true` revokes that ticket. `?verify=PATH` only checks the password.
-pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    match login(call).await {
-        Ok(fields) => json(StatusCode::OK, &success("login").prepend(fields)),
-        Err(error) => json_error("login", error),
-    }
-}
-
-async fn login(call: HttpCall<'_>) -> Result<LoginReply, HttpError> {
+pub(crate) async fn answer(call: HttpCall<'_>) -> Result<Answer, HttpError> {
     call.identities()?;
-    if let Some(path) = call.query.get("verify") {
-        return Ok(LoginReply::Verified { is_verified: is_verified(call, path).await? });
-    }
-    let is_administrator = call.administrator().await.is_ok();
-    Ok(LoginReply::LoggedIn { ticket: issue_or_revoke_ticket(call), is_administrator })
+    let fields = if let Some(path) = call.query.get("verify") {
+        LoginReply::Verified { is_verified: is_verified(call, path).await? }
+    } else {
+        let is_administrator = call.administrator().await.is_ok();
+        LoginReply::LoggedIn { ticket: issue_or_revoke_ticket(call), is_administrator }
+    };
+    Ok(json(StatusCode::OK, &success("login").prepend(fields)))
 }
 
 /// Returns the token that the page must store. A request that has a ticket keeps it, unless it logs out.
@@ -149,27 +143,22 @@ fn issue_or_revoke_ticket(call: HttpCall<'_>) -> Option<String> {
 /// new: the caller could test the password against the same znodes through a client port.
 async fn is_verified(call: HttpCall<'_>, path: &str) -> Result<bool, HttpError> {
     // The address and the certificate prove nothing about the password.
-    let login = call.headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"digest "));
-    let identities =
-        login.and_then(|login| (call.service.security.identify)("digest", Some(login), call.caller));
-    let Some(identities) = identities else { return Ok(false) };
-    if identities.iter().any(|id| id.scheme == "super") {
+    let identify = |login| (call.service.security.identify)("digest", Some(login), call.caller);
+    let Some(identities) = call.digest_login().and_then(identify) else { return Ok(false) };
+    if is_super(&identities) {
         return Ok(true);
     }
     let (mut visitor, path) = (visitor(call).await?, path.to_owned());
     let search = move || {
         let has_identity = |node: NodeRef<'_>| node.acl().iter().any(|entry| identities.contains(&entry.id));
-        visitor.proceed()?;
+        visitor.keep_reader_active()?;
         if visitor.reader.node(&path).is_some_and(has_identity) {
             return Ok(true);
         }
-        let (deadline, mut unreadable_subtree) = (Instant::now() + VERIFY_TIME, None::<String>);
+        let deadline = Instant::now() + VERIFY_TIME;
         let flow = visitor.walk("/", |node, access| {
-            if unreadable_subtree.as_ref().is_none_or(|top| path::relative(top, node.path()).is_none()) {
-                if has_identity(node) {
-                    return ControlFlow::Break(true);
-                }
-                unreadable_subtree = (access == ReadAccess::Denied).then(|| node.path().to_owned());
+            if access != ReadAccess::BelowDenied && has_identity(node) {
+                return ControlFlow::Break(true);
             }
             if Instant::now() < deadline { ControlFlow::Continue(()) } else { ControlFlow::Break(false) }
         })?;

@@ -132,7 +132,7 @@ pub(crate) async fn busiest(call: HttpCall<'_>) -> Answer {
     let visitor = visitor(call).await.ok();
     let sampled = call.service.setup.registry.sampled();
     let (subtrees, busiest) = (sampled.subtrees(), sampled.first_ten());
-    let visitor = visitor.and_then(|mut visitor| visitor.proceed().is_ok().then_some(visitor));
+    let visitor = visitor.and_then(|mut visitor| visitor.keep_reader_active().is_ok().then_some(visitor));
     let path_row = |(path, rates): (String, _)| {
         let listed = visitor.as_ref().map_or("/", |visitor| visitor.listed_part(&path));
         BusyRow::new(BusySubject::Path { path: listed.to_owned(), is_below: listed != path }, rates)
@@ -194,7 +194,7 @@ pub(crate) async fn status(service: &Service) -> Answer {
     // This status needs no reply from the client cores, so the console shows it even when they hang.
     let status = service.setup.registry.status(Word::Mntr);
     let ensemble = status.quorum.as_ref().map(|quorum| EnsembleView::of(&status, quorum, &round));
-    let (samples, recent) = service.history.read();
+    let (samples, recent) = service.samples.lock().await.read();
     let (problems, severity) = verdict::assess(&status, recent, ensemble.as_ref());
     let events = service.setup.registry.events().recent().into_iter().map(|event| EventRow {
         age_ms: event.at.elapsed().as_millis() as u64,

@@ -3,6 +3,7 @@
 //! A round probes each other member once. One round runs at a time, on a blocking thread, however many
 //! browsers are open.
 
+use crate::Service;
 use crate::metrics::{MetricsRegistry, four_letter::Word};
 use rustls::{ClientConfig, ClientConnection};
 use serde::Serialize;
@@ -82,19 +83,20 @@ impl Probes {
     }
 
     /// Runs the rounds until the admin thread stops.
-    pub(crate) async fn run(&self, cfg: Config, registry: Arc<MetricsRegistry>) {
-        let mut prober = Prober { cfg, registry, tls: None };
+    pub(crate) async fn run(service: Arc<Service>) {
+        let Service { probes, cfg, setup, .. } = &*service;
+        let mut prober = Prober { cfg: cfg.clone(), registry: Arc::clone(&setup.registry), tls: None };
         loop {
-            let is_wanted = timeout(IDLE_PAUSE, self.wanted.notified()).await.is_ok();
+            let is_wanted = timeout(IDLE_PAUSE, probes.wanted.notified()).await.is_ok();
             // A member that rejects probes logs a warning for each, so idle rounds skip it.
-            let last = Arc::clone(&self.last.borrow());
+            let last = Arc::clone(&probes.last.borrow());
             let unknown =
                 last.others.iter().filter(|other| !is_wanted && matches!(other.state, State::Unknown(_)));
             let skipped = unknown.cloned().collect();
             let round = tokio::task::spawn_blocking(move || (prober.round(skipped, is_wanted), prober));
             let Ok((round, returned_prober)) = round.await else { return };
             prober = returned_prober;
-            self.last.send_replace(Arc::new(round));
+            probes.last.send_replace(Arc::new(round));
             tokio::time::sleep(PAUSE).await;
         }
     }

@@ -63,12 +63,12 @@ fn problems(status: &StatusSnapshot, recent: Sample) -> Vec<String> {
     }
     found.extend(memory_problem(&status.memory));
     for disk in status.disks.iter().filter(|disk| status.log_space_low == 0 && is_nearly_full(disk)) {
-        let words = format!(
+        let message = format!(
             "A disk has only {} MiB of free space left: free some, or writes will soon be refused.",
             thousands(disk.free_bytes >> 20)
         );
-        if !found.contains(&words) {
-            found.push(words);
+        if !found.contains(&message) {
+            found.push(message);
         }
     }
     if let Some(flush_us) = recent.flush_us.filter(|us| *us > FLUSH_US_MAX) {
@@ -119,7 +119,7 @@ fn member_problems(view: &EnsembleView, leads: bool) -> Vec<String> {
     // Only a leader sees two zxids at the same instant. Probes take time, so their difference is less exact.
     let behind_min = if leads { BEHIND_MIN } else { 10 * BEHIND_MIN };
     let problem = |member: &MemberView| {
-        let words = match (member.state.as_str(), &member.problem) {
+        let message = match (member.state.as_str(), &member.problem) {
             _ if member.is_in_ensemble() => {
                 let behind = member.behind.filter(|behind| *behind >= behind_min)?;
                 format!("is {} transactions behind", thousands(behind))
@@ -131,7 +131,7 @@ fn member_problems(view: &EnsembleView, leads: bool) -> Vec<String> {
             ("down", Some(problem)) => format!("does not answer ({problem})"),
             _ => "runs, but has no leader".to_owned(),
         };
-        Some(format!("Server {} {words}.", member.id))
+        Some(format!("Server {} {message}.", member.id))
     };
     let mut found: Vec<String> = view.members.iter().filter_map(problem).collect();
     // An ensemble of two never tolerates a failure, so warn only if a member is missing.
@@ -248,8 +248,8 @@ mod tests {
         check(following, &[2], [serving("leader"), serving("follower")], &[], "ok", Some(1));
         check(following, &[2], [down(), serving("follower")], &[], "ok", Some(1));
         check(following, &[2], [unknown(), unknown()], &[], "ok", None);
-        let words = "Server 3 does not answer (refused). One more failure can stop the ensemble.";
-        check(following, &[2], [serving("leader"), down()], &[words], "warning", Some(0));
+        let message = "Server 3 does not answer (refused). One more failure can stop the ensemble.";
+        check(following, &[2], [serving("leader"), down()], &[message], "warning", Some(0));
         check(
             leading,
             &[2, 3],
@@ -258,14 +258,14 @@ mod tests {
             "warning",
             Some(1),
         );
-        let words = "Server 3 is not connected to this leader. One more failure can stop the ensemble.";
-        check(leading, &[2], [serving("follower"), unknown()], &[words], "warning", Some(0));
-        let words = [
+        let message = "Server 3 is not connected to this leader. One more failure can stop the ensemble.";
+        check(leading, &[2], [serving("follower"), unknown()], &[message], "warning", Some(0));
+        let message = [
             "This server has no leader and serves no clients. 2 of the 3 voters must run and reach each other.",
             "Server 2 runs, but has no leader.",
             "Server 3 does not answer (refused).",
         ];
-        check("leader election", &[], [State::NotServing, down()], &words, "critical", None);
+        check("leader election", &[], [State::NotServing, down()], &message, "critical", None);
     }
 
     /// Danger: the console stays green while this member's own disk would keep it from leading.

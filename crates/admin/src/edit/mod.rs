@@ -9,18 +9,17 @@ mod subtree;
 use super::{
     Inquire, Service, TIMEOUT,
     commands::NOT_SERVING,
-    content::{Answer, json, json_error},
+    content::{Answer, json},
     guard::{Denial, HttpCall, PROOF_OF_ORIGIN},
     reply::success,
-    tree::room_for_value,
+    tree::permit_for_value,
 };
 use crate::runtime::inquiry::{Inquiry, LocalConnection};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http_body_util::{BodyExt, Limited};
 use hyper::{
-    HeaderMap, StatusCode,
+    StatusCode,
     body::{Body, Incoming},
-    header::AUTHORIZATION,
 };
 use serde_json::Value;
 use std::{io, net::SocketAddr, os::unix::net::UnixStream, sync::Arc, time::Duration};
@@ -35,12 +34,11 @@ use zkfast_wire::{
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// The xid and the operation, which count towards `jute.maxbuffer`.
 const REQUEST_HEADER_BYTES: usize = 8;
-/// The session's timeout. It ends the session if the close request is lost.
-const SESSION_MS: i32 = 10_000;
+/// The timeout of a session over a socket pair. It ends the session if the close request is lost.
+pub(crate) const SESSION_MS: i32 = 10_000;
 
 const OUTCOME_UNKNOWN: Denial =
     (StatusCode::SERVICE_UNAVAILABLE, "The server has not answered. Check whether the change was made.");
-const NO_NODE: Denial = (StatusCode::NOT_FOUND, "There is no such node.");
 const NO_PARENT: Denial = (StatusCode::NOT_FOUND, "The parent of this node does not exist.");
 const TOO_LARGE: Denial =
     (StatusCode::PAYLOAD_TOO_LARGE, "The value and its path are larger than jute.maxbuffer allows.");
@@ -53,36 +51,15 @@ const LOCKS_OUT: Denial = (
 
 /// `POST /console/tree?path=/a&do=create|set|delete|acl&version=N`, with the data, or the ACL as JSON, as its body.
 /// With `null=true`, the data is null instead.
-pub(crate) async fn answer(call: HttpCall<'_>, body: Incoming) -> Answer {
+pub(crate) async fn answer(call: HttpCall<'_>, body: Incoming) -> Result<Answer, Denial> {
     if call.query.get("do") == Some("deleteall") {
-        return subtree::answer(call).await;
+        return Ok(subtree::answer(call).await);
     }
-    match change(call, body).await {
-        Ok(()) => json(StatusCode::OK, &success("edit")),
-        Err(denial) => json_error("edit", denial),
-    }
-}
-
-/// The caller's identities, if it may use the console for changes.
-fn authorised(call: HttpCall<'_>) -> Result<Vec<Id<'static>>, Denial> {
-    if !call.service.cfg.admin.is_writable {
-        return Err((
-            StatusCode::FORBIDDEN,
-            "The console only reads, unless zoo.cfg has admin.console.writable=true.",
-        ));
-    }
-    if !call.headers.contains_key(PROOF_OF_ORIGIN) {
-        return Err((StatusCode::FORBIDDEN, "A change needs the header X-Console."));
-    }
-    call.client_identities()
-}
-
-async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
-    let HttpCall { service, headers, query, .. } = call;
-    let identities = authorised(call)?;
+    let HttpCall { service, query, .. } = call;
+    let identities = editor_identities(call)?;
     let bytes_max = service.request_bytes_max();
     let length = body.size_hint().exact().map_or(bytes_max, |length| length as usize);
-    let _room = room_for_value(service, length).await?;
+    let _permit = permit_for_value(service, length).await?;
     let received = tokio::time::timeout(UPLOAD_TIMEOUT, Limited::new(body, bytes_max).collect()).await;
     let received = received.map_err(|_| (StatusCode::REQUEST_TIMEOUT, "The upload took more than 20 s."))?;
     let bytes = received.map_err(|_| TOO_LARGE)?.to_bytes();
@@ -94,6 +71,7 @@ async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
         (Some("delete"), Some(version)) => Request::Delete(PathVersion { path: path.into(), version }),
         (Some("acl"), Some(version)) => {
             let acl = parse_acl(&bytes)?;
+            // The user must confirm an ACL that would lock them out, unless the server ignores ACLs.
             if query.get("force") != Some("true")
                 && !service.cfg.access.skip_acl
                 && locks_out(&acl, &identities)
@@ -104,19 +82,29 @@ async fn change(call: HttpCall<'_>, body: Incoming) -> Result<(), Denial> {
         }
         _ => return Err(UNKNOWN_ACTION),
     };
-    let (digest, op, mut body) = (digest_of(headers), change.op(), Vec::new());
+    let (digest, op, mut body) = (call.digest_login().map(Vec::from), change.op(), Vec::new());
     change.encode(&mut body);
     if REQUEST_HEADER_BYTES + body.len() > bytes_max {
         return Err(TOO_LARGE);
     }
     let socket = connect_as(call)?;
     let code = tokio::task::spawn_blocking(move || exchange(socket, digest.as_deref(), op, &body)).await;
-    code_to_result(code.ok().flatten().ok_or(OUTCOME_UNKNOWN)?)
+    code_to_result(code.ok().flatten().ok_or(OUTCOME_UNKNOWN)?)?;
+    Ok(json(StatusCode::OK, &success("edit")))
 }
 
-/// The `user:password` of the caller's login.
-fn digest_of(headers: &HeaderMap) -> Option<Vec<u8>> {
-    headers.get(AUTHORIZATION)?.as_bytes().strip_prefix(b"digest ").map(<[u8]>::to_vec)
+/// The caller's identities, if it may use the console for changes.
+fn editor_identities(call: HttpCall<'_>) -> Result<Vec<Id<'static>>, Denial> {
+    if !call.service.cfg.admin.is_writable {
+        return Err((
+            StatusCode::FORBIDDEN,
+            "The console only reads, unless zoo.cfg has admin.console.writable=true.",
+        ));
+    }
+    if !call.headers.contains_key(PROOF_OF_ORIGIN) {
+        return Err((StatusCode::FORBIDDEN, "A change needs the header X-Console."));
+    }
+    call.client_identities()
 }
 
 /// A new node gets the ACL of its parent: an open one would be a hole in a protected tree.
@@ -211,7 +199,7 @@ fn exchange(socket: UnixStream, digest: Option<&[u8]>, op: OpCode, body: &[u8]) 
 fn code_to_result(code: ErrorCode) -> Result<(), Denial> {
     Err(match code {
         ErrorCode::OK => return Ok(()),
-        ErrorCode::NO_NODE => NO_NODE,
+        ErrorCode::NO_NODE => (StatusCode::NOT_FOUND, "There is no such node."),
         ErrorCode::NO_AUTH => (StatusCode::FORBIDDEN, "The ACL does not let you do this. Log in, perhaps."),
         ErrorCode::BAD_ARGUMENTS => (StatusCode::BAD_REQUEST, "That is no path that can be changed."),
         ErrorCode::INVALID_ACL => (

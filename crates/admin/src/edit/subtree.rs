@@ -13,7 +13,7 @@
 //! would keep the deleted znodes in memory.
 
 use super::{
-    OUTCOME_UNKNOWN, REQUEST_HEADER_BYTES, authorised, code_to_result, connect_as, digest_of, open_session,
+    OUTCOME_UNKNOWN, REQUEST_HEADER_BYTES, code_to_result, connect_as, editor_identities, open_session,
     parked::DeletionKey,
 };
 use crate::{
@@ -59,10 +59,10 @@ struct Target {
 }
 
 /// The znodes that one request has deleted.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, Serialize)]
 struct Deleted {
-    znodes: u64,
-    bytes: u64,
+    deleted_znodes: u64,
+    deleted_bytes: u64,
 }
 
 /// The result of a request, which is reported after a failure too.
@@ -89,10 +89,11 @@ enum Remains {
 struct DeletionReply {
     #[serde(skip_serializing_if = "Option::is_none")]
     undo: Option<String>,
+    /// `ZXID:SESSION:...`: the zxid before the first request, and the sessions so far.
     #[serde(skip_serializing_if = "Option::is_none")]
     earlier: Option<String>,
-    deleted_znodes: u64,
-    deleted_bytes: u64,
+    #[serde(flatten)]
+    deleted: Deleted,
     remains: Option<Remains>,
 }
 
@@ -104,7 +105,7 @@ pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
     let mut report = Report::default();
     let (status, reply, remains) = match delete(call, &mut report).await {
         Ok(remains) => (StatusCode::OK, success("edit"), Some(remains)),
-        Err(HttpError(status, words)) => (status, refusal("edit", words), None),
+        Err(HttpError(status, message)) => (status, refusal("edit", message), None),
     };
     let (dirs, undo) = (&call.service.setup.dirs, report.undo.as_ref());
     let fields = DeletionReply {
@@ -113,8 +114,7 @@ pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
             let sessions = Vec::from_iter(undo.sessions.iter().map(ToString::to_string));
             format!("{}:{}", undo.before, sessions.join(":"))
         }),
-        deleted_znodes: report.deleted.znodes,
-        deleted_bytes: report.deleted.bytes,
+        deleted: report.deleted,
         remains,
     };
     json(status, &reply.append(fields))
@@ -124,10 +124,10 @@ pub(super) async fn answer(call: HttpCall<'_>) -> Answer {
 fn earlier_requests(query: &Query, now: Zxid) -> Option<(Zxid, Vec<SessionId>)> {
     let (mut before, mut sessions) = (now, Vec::new());
     for earlier in query.get("earlier")?.split(',') {
-        let mut words = earlier.split(':');
-        before = before.min(parse_zxid(words.next()?)?);
-        for word in words {
-            sessions.push(*session_range(word).ok()?.start());
+        let mut parts = earlier.split(':');
+        before = before.min(parse_zxid(parts.next()?)?);
+        for session in parts {
+            sessions.push(*session_range(session).ok()?.start());
         }
     }
     Some((before, sessions))
@@ -135,29 +135,24 @@ fn earlier_requests(query: &Query, now: Zxid) -> Option<(Zxid, Vec<SessionId>)> 
 
 /// The session of the previous request if it still works, or else a new one; and its [`settled_zxid`].
 async fn session(call: HttpCall<'_>, key: &DeletionKey) -> Result<(Client, Zxid), HttpError> {
-    let HttpCall { service, headers, .. } = call;
     let settled = |mut client: Client| settled_zxid(&mut client, "/").ok().map(|zxid| (client, zxid));
-    if let Some(client) = service.parked_sessions.take(key)
+    if let Some(client) = call.service.parked_sessions.take(key)
         && let Some(resumed) = blocking(move || settled(client)).await?
     {
         return Ok(resumed);
     }
-    let (socket, digest) = (connect_as(call)?, digest_of(headers));
+    let (socket, digest) = (connect_as(call)?, call.digest_login().map(Vec::from));
     let opened = blocking(move || open_session(socket, digest.as_deref()).and_then(settled)).await?;
     Ok(opened.ok_or(OUTCOME_UNKNOWN)?)
 }
 
 async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, HttpError> {
     let HttpCall { service, query, .. } = call;
-    let identities = authorised(call)?;
-    let top = query.get("path").filter(|top| top.starts_with('/'));
-    let Some((top, through)) = top.zip(query.get("through").and_then(parse_zxid)) else {
-        let words = "path must begin with /, and through must be a zxid such as 0x1f.";
-        return Err((StatusCode::BAD_REQUEST, words).into());
-    };
+    let identities = editor_identities(call)?;
+    let (top, through) = query.path_and_through(None)?;
     if top == "/" || path::relative(ZOOKEEPER, top).is_some() {
-        let words = "The console does not delete / or the znodes of /zookeeper.";
-        return Err((StatusCode::BAD_REQUEST, words).into());
+        let message = "The console does not delete / or the znodes of /zookeeper.";
+        return Err((StatusCode::BAD_REQUEST, message).into());
     }
     let key = DeletionKey { identities, top: top.to_owned(), through };
     let (client, now) = session(call, &key).await?;
@@ -247,8 +242,9 @@ impl Deletion {
         let flow = visitor.walk(&self.top, |node, access| {
             // Like the shell's `deleteall`, the deletion needs the permission to list each znode.
             if access == ReadAccess::Denied {
-                let words = format!("The ACL of {} does not let you read it. Log in, perhaps.", node.path());
-                return ControlFlow::Break(Some(HttpError(StatusCode::FORBIDDEN, words)));
+                let message =
+                    format!("The ACL of {} does not let you read it. Log in, perhaps.", node.path());
+                return ControlFlow::Break(Some(HttpError(StatusCode::FORBIDDEN, message)));
             }
             let mut next = (node.num_children() == 0 && node.stat().czxid <= self.through).then_some(node);
             while let Some(node) = next {
@@ -303,8 +299,8 @@ impl Deletion {
     }
 
     fn count(&mut self, target: &Target) {
-        self.deleted.znodes += 1;
-        self.deleted.bytes += target.data_bytes as u64;
+        self.deleted.deleted_znodes += 1;
+        self.deleted.deleted_bytes += target.data_bytes as u64;
     }
 }
 
@@ -313,6 +309,6 @@ fn request(target: &Target) -> Request<'_> {
 }
 
 fn refused(target: &Target, code: ErrorCode) -> HttpError {
-    let (status, words) = code_to_result(code).err().unwrap_or(OUTCOME_UNKNOWN);
-    HttpError(status, format!("Cannot delete {}: {words}", target.path))
+    let (status, message) = code_to_result(code).err().unwrap_or(OUTCOME_UNKNOWN);
+    HttpError(status, format!("Cannot delete {}: {message}", target.path))
 }

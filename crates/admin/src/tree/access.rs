@@ -43,8 +43,8 @@ pub(crate) async fn visitor(call: HttpCall<'_>) -> Result<Visitor, HttpError> {
 
 impl Visitor {
     /// Activates the reader and reports its progress. Call it before the first read and often after it,
-    /// because the pipeline waits for a reader that seems stalled.
-    pub(crate) fn proceed(&mut self) -> Result<(), Denial> {
+    /// because the pipeline waits for a reader that seems stalled. Fails if the pipeline has cancelled it.
+    pub(crate) fn keep_reader_active(&mut self) -> Result<(), Denial> {
         if self.reader.is_cancelled() || !self.reader.activate() {
             return Err((StatusCode::SERVICE_UNAVAILABLE, CANCELLED));
         }

@@ -1,14 +1,13 @@
 //! The history of a znode for the console. It reads the logs and names users, so it needs an administrator
 //! and is audited like a backup. Values and ACLs are shown only to a visitor who may read them.
 
-use super::access::{VisitorRights, visitor};
+use super::access::{Visitor, visitor};
 use crate::{
     Service, TIMEOUT,
     backup::Job,
-    content::{Answer, HandlerResult, HttpError, json_bytes, json_content, json_error, whole_with},
+    content::{Answer, HandlerResult, HttpError, body_holding, json_bytes, json_content, json_error},
     guard::HttpCall,
     metrics::four_letter::Word,
-    query::parse_zxid,
     reply::success,
     runtime::{
         audit::{AuditResult, Audited},
@@ -20,36 +19,38 @@ use hyper::StatusCode;
 use std::sync::Arc;
 use zkfast_config::{ensemble::HostPort, zoo_cfg::is_any};
 use zkfast_host::history::{HistoryVisitor, ZnodeSearch};
-use zkfast_wire::{Acl, Perms, Stat, Zxid};
+use zkfast_wire::{Acl, Perms, Zxid};
 
-/// `/console/history?path=/a&through=0x1f`. Without `through`, the page begins at the newest change.
+/// `/console/history?path=/a&through=0x1f` returns one page of changes, from the zxid `through` backwards.
+/// Without `through`, the page begins at the newest change.
 pub(crate) async fn answer(call: HttpCall<'_>) -> HandlerResult {
     let job = Job::admit(call, Audited::Snapshot, None).await?;
     if !call.service.cfg.admin.may_snapshot {
-        let words = "History is off, like backups, because admin.snapshot.enabled is false.";
-        return Err(job.refuse(StatusCode::NOT_IMPLEMENTED, words));
+        let message = "History is off, like backups, because admin.snapshot.enabled is false.";
+        return Err(job.refuse(StatusCode::NOT_IMPLEMENTED, message));
     }
     search(call, &job).await.map_err(|error| json_error("history", error).into())
 }
 
 async fn search(call: HttpCall<'_>, job: &Job) -> Result<Answer, HttpError> {
     let HttpCall { service, query, .. } = call;
-    let path = query.get("path").filter(|path| path.starts_with('/'));
-    let through = query.get("through").map_or(Some(Zxid(i64::MAX)), parse_zxid);
-    let (Some(path), Some(through)) = (path, through) else {
-        let words = "path must begin with /, and through must be a zxid such as 0x1f.";
-        return Err((StatusCode::BAD_REQUEST, words).into());
-    };
+    let (path, through) = query.path_and_through(Some(Zxid(i64::MAX)))?;
     let permit = tokio::time::timeout(TIMEOUT, Arc::clone(&service.history_permit).acquire_owned()).await;
     let busy = (StatusCode::TOO_MANY_REQUESTS, "Another search is under way. Try again in a moment.");
     let permit = permit.map_err(|_| busy)?;
-    let committed = match service.handle(ReadHandleKind::CommittedLog).await {
+    let committed = match service.read_handle(ReadHandleKind::CommittedLog).await {
         Ok(ReadHandle::CommittedLog { through, .. }) => through,
         Ok(_) => unreachable!("the log was requested"),
         Err(error) => return Err(HttpError(StatusCode::SERVICE_UNAVAILABLE, error)),
     };
     // The tree is read after `committed`, so the search finds no value that a newer ACL protects.
-    let (rights, may_read_today, today) = read_today(call, path).await?;
+    let mut visitor = visitor(call).await?;
+    visitor.keep_reader_active()?;
+    let may_read_today = visitor.may_read_at(path);
+    let current_stat = visitor.reader.node(path).map(|node| node.stat());
+    // The search may be long, and a reader would keep old versions of the tree in memory.
+    let Visitor { reader, rights } = visitor;
+    drop(reader);
     let search = ZnodeSearch {
         dirs: service.setup.dirs.clone(),
         path: path.to_owned(),
@@ -61,26 +62,14 @@ async fn search(call: HttpCall<'_>, job: &Job) -> Result<Answer, HttpError> {
     // The thread holds the permit, so a caller that disconnects cannot start a second search.
     let searched = tokio::task::spawn_blocking(move || {
         let may_read = |acl: &[Acl<'_>]| rights.allow(acl, Perms::READ);
-        let page = search.run(&HistoryVisitor { may_read: &may_read, may_read_today, today });
-        let answer =
-            page.map(|page| json_content(whole_with(json_bytes(&success("history").prepend(page)), permit)));
+        let page = search.run(&HistoryVisitor { may_read: &may_read, may_read_today, today: current_stat });
+        let json = page.map(|page| json_bytes(&success("history").prepend(page)));
         memory::give_back();
-        answer
+        json.map(|json| json_content(body_holding(json, permit)))
     });
     let answer = searched.await.unwrap_or_else(|error| Err(error.into()));
     let unreadable = |error| format!("The logs cannot be read: {error}.");
     answer.map_err(|error| HttpError(StatusCode::INTERNAL_SERVER_ERROR, unreadable(error)))
-}
-
-/// The visitor's rights, whether they allow reading `path` today, and its stat.
-async fn read_today(
-    call: HttpCall<'_>,
-    path: &str,
-) -> Result<(VisitorRights, bool, Option<Stat>), HttpError> {
-    let mut visitor = visitor(call).await?;
-    visitor.proceed()?;
-    let (may_read, stat) = (visitor.may_read_at(path), visitor.reader.node(path).map(|node| node.stat()));
-    Ok((visitor.rights, may_read, stat))
 }
 
 /// The address at which a command on this host reaches the server.

@@ -13,7 +13,7 @@ mod walk;
 
 use super::{
     Service, TIMEOUT,
-    content::{Answer, HttpError, json, json_bytes, json_content, whole_with},
+    content::{Answer, HttpError, body_holding, json, json_bytes, json_content},
     guard::{Denial, HttpCall},
     reply::{refusal, success},
 };
@@ -23,8 +23,7 @@ use hyper::StatusCode;
 pub(crate) use pages::ChildPages;
 use pages::{PageKey, name_contains};
 use replies::{
-    ChildListing, ChildRow, EditorSettings, ReadableChild, ReadableFields, SizeFields, ZnodeMetadata,
-    ZnodeReply,
+    ChildListing, ChildRow, EditLimits, ReadableChild, ReadableFields, SizeFields, ZnodeMetadata, ZnodeReply,
 };
 use sizes::SizeOrder;
 use std::{
@@ -51,13 +50,14 @@ struct TreeQuery {
     page: PageKey,
     /// Whether to search the whole subtree instead of only the children.
     is_deep: bool,
+    /// Whether this is the console's periodic refresh, which accepts a cached page.
     is_poll: bool,
     /// The `data_tag` of the value that the caller already has.
     known_tag: String,
 }
 
 /// Waits until a value of this size may be held in memory.
-pub(crate) async fn room_for_value(
+pub(crate) async fn permit_for_value(
     service: &Service,
     bytes: usize,
 ) -> Result<Option<OwnedSemaphorePermit>, Denial> {
@@ -65,21 +65,21 @@ pub(crate) async fn room_for_value(
         return Ok(None);
     }
     let busy = (StatusCode::TOO_MANY_REQUESTS, "Other large values are under way. Try again in a moment.");
-    let permit = tokio::time::timeout(TIMEOUT, Arc::clone(&service.large_values).acquire_owned()).await;
+    let permit = tokio::time::timeout(TIMEOUT, Arc::clone(&service.value_permits).acquire_owned()).await;
     permit.map(Result::ok).map_err(|_| busy)
 }
 
 /// `/console/tree?path=/a&after=NAME&find=TEXT&sort=name|bytes|znodes&deep=true&poll=true&known=TAG`.
 pub(crate) async fn answer(call: HttpCall<'_>) -> Answer {
-    show(call).await.unwrap_or_else(|HttpError(status, words)| {
-        // The page offers to create a deleted znode again.
-        let settings = (status == StatusCode::NOT_FOUND).then(|| editor_settings(call.service));
-        json(status, &refusal("tree", words).append(settings))
+    show(call).await.unwrap_or_else(|HttpError(status, message)| {
+        // The page offers to create a deleted znode again, and needs the limits for that.
+        let limits = (status == StatusCode::NOT_FOUND).then(|| edit_limits(call.service));
+        json(status, &refusal("tree", message).append(limits))
     })
 }
 
-fn editor_settings(service: &Service) -> EditorSettings {
-    EditorSettings { is_writable: service.cfg.admin.is_writable, bytes_max: service.request_bytes_max() }
+fn edit_limits(service: &Service) -> EditLimits {
+    EditLimits { is_writable: service.cfg.admin.is_writable, bytes_max: service.request_bytes_max() }
 }
 
 async fn show(call: HttpCall<'_>) -> Result<Answer, HttpError> {
@@ -99,19 +99,19 @@ async fn show(call: HttpCall<'_>) -> Result<Answer, HttpError> {
         known_tag: text("known"),
     };
     let service = Arc::clone(call.service);
-    let room = room_for_value(&service, visitor.bytes_to_send(&request)?).await?;
+    let permit = permit_for_value(&service, visitor.bytes_to_send(&request)?).await?;
     let shown = tokio::task::spawn_blocking(move || {
         let znode = visitor.describe(&request, &service.child_pages)?;
         drop(visitor);
-        let reply = success("tree").prepend(znode).append(editor_settings(&service));
-        Ok(json_content(whole_with(json_bytes(&reply), room)))
+        let reply = success("tree").prepend(znode).append(edit_limits(&service));
+        Ok(json_content(body_holding(json_bytes(&reply), permit)))
     });
     shown.await.map_err(|_| (StatusCode::INTERNAL_SERVER_ERROR, "The server is stopping."))?
 }
 
 impl Visitor {
     fn bytes_to_send(&mut self, request: &TreeQuery) -> Result<usize, Denial> {
-        self.proceed()?;
+        self.keep_reader_active()?;
         let node = self.reader.node(&request.page.path).filter(|node| self.may(*node, Perms::READ));
         let bytes =
             node.filter(|node| data_tag(*node) != request.known_tag).map_or(0, |node| node.data_bytes());
@@ -120,11 +120,11 @@ impl Visitor {
     }
 
     fn describe(&mut self, request: &TreeQuery, pages: &ChildPages) -> Result<ZnodeReply, Denial> {
-        self.proceed()?;
+        self.keep_reader_active()?;
         let PageKey { path, wanted, .. } = &request.page;
         let searches = request.is_deep && !wanted.is_empty();
         let searched = searches.then(|| self.search(path, wanted, Instant::now() + SEARCH_MAX));
-        self.proceed()?;
+        self.keep_reader_active()?;
         let may_read = self.may(self.existing(path)?, Perms::READ);
         let page = may_read.then(|| pages.get(self, &request.page, request.is_poll)).transpose()?;
         let node = self.existing(path)?;
@@ -166,7 +166,7 @@ impl Visitor {
             open.clear();
         }
         while let Some((parent, last)) = open.last_mut() {
-            if self.proceed().is_err() || found.len() >= FOUND_MAX || Instant::now() >= until {
+            if self.keep_reader_active().is_err() || found.len() >= FOUND_MAX || Instant::now() >= until {
                 return (found, true);
             }
             let Some(child) = self.reader.held_children(parent, last.as_deref()).next() else {

@@ -17,7 +17,7 @@ use std::{
 };
 use zkfast_client::path;
 use zkfast_tree::NodeRef;
-use zkfast_wire::{Id, Zxid};
+use zkfast_wire::{Id, Stat, Zxid};
 
 /// The most children on one page.
 const CHILDREN_MAX: usize = 500;
@@ -55,15 +55,16 @@ pub(super) struct ChildPage {
     pub(super) children: Vec<(String, Option<SubtreeSize>)>,
     /// The children that match, on all pages.
     pub(super) matching: usize,
+    /// More children match than this page has, or their ranking stopped at its time limit.
     pub(super) is_cut: bool,
     pub(super) total: SubtreeSize,
     /// The zxid at which the sizes were counted.
     pub(super) counted_at: Zxid,
     /// The identities for which the sizes hold; `None` if they hold for everybody.
     audience: Option<Vec<Id<'static>>>,
-    /// The parent's czxid and pzxid when it was listed.
-    version: (Zxid, Zxid),
-    listed: Instant,
+    /// The parent's stat when it was listed.
+    parent: Stat,
+    listed_at: Instant,
     /// The time from which a poll counts the sizes again.
     count_due: Instant,
 }
@@ -83,17 +84,18 @@ impl ChildPages {
         let node = visitor.existing(&key.path)?;
         let (now, stat) = (Instant::now(), node.stat());
         let known = locked(&self.0).iter().rfind(|(own, page)| own == key && page.is_for(visitor)).cloned();
-        // An earlier znode at this path may have had a stricter ACL.
-        let mut page = match known.filter(|(_, page)| is_poll && page.version.0 == stat.czxid) {
+        // A poll reuses the cached page, unless the znode was recreated: the old one's ACL may have been
+        // stricter. A page by name is listed again if its children have changed and `LIST_EVERY` has passed.
+        let mut page = match known.filter(|(_, page)| is_poll && page.parent.czxid == stat.czxid) {
             Some((_, page)) if key.order.is_some() => page,
-            Some((_, page)) if page.version.1 == stat.pzxid || now < page.listed + LIST_EVERY => page,
+            Some((_, page)) if page.parent.pzxid == stat.pzxid || now < page.listed_at + LIST_EVERY => page,
             Some((_, old)) => Arc::new(ChildPage::list(node, key, now).with_counts_of(&old)),
             None if key.order.is_some() => Arc::new(ChildPage::empty(node, now)),
             None => Arc::new(ChildPage::list(node, key, now)),
         };
         if now >= page.count_due {
             Arc::make_mut(&mut page).count(visitor, key)?;
-        } else if page.listed != now {
+        } else if page.listed_at != now {
             return Ok(page);
         }
         self.keep(visitor, key, &page);
@@ -121,8 +123,8 @@ impl ChildPage {
             total: SubtreeSize::default(),
             counted_at: Zxid(0),
             audience: None,
-            version: (node.stat().czxid, node.stat().pzxid),
-            listed: now,
+            parent: node.stat(),
+            listed_at: now,
             count_due: now,
         }
     }
@@ -219,7 +221,7 @@ mod tests {
                 wanted: String::new(),
                 order: None,
             };
-            pages.get(&mut visitor, &key, is_poll).expect("a page").listed
+            pages.get(&mut visitor, &key, is_poll).expect("a page").listed_at
         };
         let first = listed(0, false);
         assert_eq!(listed(0, true), first);

@@ -22,10 +22,13 @@ pub(super) struct ReadableFields {
     pub(super) listing: ChildListing,
     #[serde(flatten)]
     pub(super) size: SizeFields,
+    /// The ephemeral znodes in the subtree.
     pub(super) ephemerals: usize,
+    /// The zxid at which the sizes were counted, such as `0x1f`.
     pub(super) counted_at: String,
+    /// Like an HTTP ETag, this text changes with the data. The caller sends it back in the parameter `known`.
     pub(super) data_tag: String,
-    /// In Base64, or null. It is left out if the caller already has it.
+    /// In Base64, or null. It is left out if the caller's `known` equals `data_tag`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) data: Option<Option<String>>,
 }
@@ -33,7 +36,11 @@ pub(super) struct ReadableFields {
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(super) enum ChildListing {
+    /// `found` has the paths of the descendants whose names contain the search text. `is_cut` is true if the
+    /// search stopped at a limit.
     Search { found: Vec<String>, is_cut: bool },
+    /// `matching` counts the children on all pages whose names contain the filter text. `is_cut` is true if
+    /// this page is not the last, or is incomplete.
     Page { children: Vec<ChildRow>, matching: usize, is_cut: bool },
 }
 
@@ -46,6 +53,7 @@ pub(super) struct ChildRow {
 
 #[derive(Serialize)]
 pub(super) struct ReadableChild {
+    /// The `numChildren` and the `dataLength` of its stat.
     children: i32,
     bytes: i32,
     is_ephemeral: bool,
@@ -70,13 +78,14 @@ impl ReadableChild {
 #[derive(Serialize)]
 pub(super) struct SizeFields {
     descendants: usize,
+    /// The count is incomplete, so `descendants` and `subtree_bytes` are lower bounds.
     has_more_descendants: bool,
     subtree_bytes: u64,
     has_unreadable: bool,
 }
 
 impl SizeFields {
-    /// The count may be older than `node`, or missing.
+    /// `size` may be older than `node`, or missing, so the node's own children and data are the minimum.
     pub(super) fn of(node: NodeRef<'_>, size: Option<SubtreeSize>) -> Self {
         let children = node.num_children() as usize;
         let uncounted = SubtreeSize { is_cut: children > 0, ..SubtreeSize::default() };
@@ -158,9 +167,10 @@ fn kind(node: NodeRef<'_>) -> &'static str {
     }
 }
 
+/// Whether the console may change znodes (`admin.console.writable`), and the size of its largest request
+/// (`jute.maxbuffer`).
 #[derive(Serialize)]
-pub(super) struct EditorSettings {
+pub(super) struct EditLimits {
     pub(super) is_writable: bool,
-    /// `jute.maxbuffer`.
     pub(super) bytes_max: usize,
 }

@@ -34,6 +34,16 @@ impl SubtreeSize {
         self.has_unreadable |= other.has_unreadable;
         self.is_personal |= other.is_personal;
     }
+
+    fn add_znode(&mut self, node: NodeRef<'_>, access: ReadAccess) {
+        self.znodes += 1;
+        self.is_personal |= matches!(access, ReadAccess::Granted | ReadAccess::Denied);
+        self.has_unreadable |= access == ReadAccess::Denied;
+        if matches!(access, ReadAccess::Everybody | ReadAccess::Granted) {
+            self.bytes += node.data_bytes() as u64;
+            self.ephemerals += usize::from(matches!(node.owner(), Owner::Session(_)));
+        }
+    }
 }
 
 /// The part of a size by which children are ranked.
@@ -43,48 +53,21 @@ pub(super) enum SizeOrder {
     Znodes,
 }
 
-/// Adds up the znodes of a walk.
-#[derive(Default)]
-struct Tally {
-    size: SubtreeSize,
-    /// The path of the last unreadable subtree, or empty.
-    unreadable_subtree: String,
-}
-
-impl Tally {
-    fn add(&mut self, node: NodeRef<'_>, access: ReadAccess) {
-        self.size.znodes += 1;
-        if !self.unreadable_subtree.is_empty()
-            && path::relative(&self.unreadable_subtree, node.path()).is_some()
-        {
-            return;
-        }
-        self.size.is_personal |= access != ReadAccess::Everybody;
-        if access == ReadAccess::Denied {
-            self.size.has_unreadable = true;
-            node.path().clone_into(&mut self.unreadable_subtree);
-        } else {
-            self.size.bytes += node.data_bytes() as u64;
-            self.size.ephemerals += usize::from(matches!(node.owner(), Owner::Session(_)));
-        }
-    }
-}
-
 /// The size of the subtree at `top`, with at most `descendants_max` znodes below it.
 pub(super) fn measure(
     visitor: &mut Visitor,
     top: &str,
     descendants_max: usize,
 ) -> Result<SubtreeSize, Denial> {
-    let mut tally = Tally::default();
+    let mut size = SubtreeSize::default();
     let flow = visitor.walk(top, |node, access| {
-        if tally.size.znodes > descendants_max {
+        if size.znodes > descendants_max {
             return ControlFlow::Break(());
         }
-        tally.add(node, access);
+        size.add_znode(node, access);
         ControlFlow::Continue(())
     })?;
-    Ok(SubtreeSize { is_cut: flow.is_break(), ..tally.size })
+    Ok(SubtreeSize { is_cut: flow.is_break(), ..size })
 }
 
 /// Finds the largest children of a znode in one walk, and stores no others.
@@ -109,24 +92,25 @@ impl<F: Fn(&str) -> bool> Ranking<F> {
     /// cut.
     pub(super) fn count(&mut self, visitor: &mut Visitor, top: &str, until: Instant) -> Result<(), Denial> {
         let name_offset = path::child(top, "").len();
-        // The first tally has only `top`, and no name.
-        let (mut name, mut tally, mut is_readable) = (String::new(), Tally::default(), false);
+        // `name`, `size` and `is_readable` describe the child that is being counted. The first size has only
+        // `top` itself, and no name.
+        let (mut name, mut size, mut is_readable) = (String::new(), SubtreeSize::default(), false);
         let flow = visitor.walk(top, |node, access| {
-            let counted = self.total.znodes + tally.size.znodes;
+            let counted = self.total.znodes + size.znodes;
             if counted % CLOCK_EVERY_ZNODES == 1 && Instant::now() >= until {
                 return ControlFlow::Break(());
             }
-            // A child of `top` ends the tally of the previous child.
+            // A child of `top` ends the count of the previous child.
             if counted > 0 && node.path().len() == name_offset + node.name().len() {
-                self.add_child(&name, std::mem::take(&mut tally.size), is_readable);
+                self.add_child(&name, std::mem::take(&mut size), is_readable);
                 node.name().clone_into(&mut name);
-                is_readable = access != ReadAccess::Denied;
+                is_readable = matches!(access, ReadAccess::Everybody | ReadAccess::Granted);
             }
-            tally.add(node, access);
+            size.add_znode(node, access);
             ControlFlow::Continue(())
         })?;
         self.total.is_cut = flow.is_break();
-        self.add_child(&name, SubtreeSize { is_cut: flow.is_break(), ..tally.size }, is_readable);
+        self.add_child(&name, SubtreeSize { is_cut: flow.is_break(), ..size }, is_readable);
         Ok(())
     }
 
