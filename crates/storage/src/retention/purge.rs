@@ -363,12 +363,18 @@ fn oldest_to_keep(
     invalid: &mut Vec<PathBuf>,
     mut is_whole: impl FnMut(&Path) -> bool,
 ) -> Option<Zxid> {
-    let mut verified = snapshots.iter().rev().filter(|snapshot| {
-        let is_valid = is_whole(&snapshot.path);
-        invalid.extend((!is_valid).then(|| snapshot.path.clone()));
-        is_valid
-    });
-    verified.nth(kept - 1).map(|snapshot| snapshot.zxid)
+    let mut verified = 0;
+    for snapshot in snapshots.iter().rev() {
+        if is_whole(&snapshot.path) {
+            verified += 1;
+        } else {
+            invalid.push(snapshot.path.clone());
+        }
+        if verified == kept {
+            return Some(snapshot.zxid);
+        }
+    }
+    None
 }
 
 #[cfg(test)]
