@@ -130,7 +130,7 @@ impl SharedCoreState {
     /// Why new connections are refused, apart from the limit for each address.
     pub(crate) fn refusal_reason(&self, limits: ConnectionLimits, is_crowded: bool) -> Option<&'static str> {
         let counts = locked(&self.counts);
-        if (1..=counts.all).contains(&limits.total) || counts.all >= limits.by_files {
+        if (limits.total > 0 && counts.all >= limits.total) || counts.all >= limits.by_files {
             return Some("This server has reached maxCnxns or its limit on open files");
         }
         (is_crowded && counts.all >= counts.before_shortage + SPARE_CONNECTIONS)

@@ -64,12 +64,13 @@ impl Fairness {
         now_ns: u64,
         outstanding_limit: usize,
     ) -> bool {
-        in_flight < Limit::OwnRequests.of(OWN_REQUESTS) || now_ns >= self.shared_until_ns || {
-            let latency_ms = (latency_ns / 1_000_000) as usize;
-            let is_contended = self.shared_until_ns > now_ns + SHARED_NS - CONTENDED_NS;
-            let base = if is_contended { WINDOW_MIN } else { WINDOW_MAX };
-            let window = (base + WINDOW_PER_MS * latency_ms).min(WINDOW_MAX.max(outstanding_limit / 16));
-            self.writes < Limit::WindowWrites.of(window)
+        if in_flight < Limit::OwnRequests.of(OWN_REQUESTS) || now_ns >= self.shared_until_ns {
+            return true;
         }
+        let latency_ms = (latency_ns / 1_000_000) as usize;
+        let is_contended = self.shared_until_ns > now_ns + SHARED_NS - CONTENDED_NS;
+        let base = if is_contended { WINDOW_MIN } else { WINDOW_MAX };
+        let window = (base + WINDOW_PER_MS * latency_ms).min(WINDOW_MAX.max(outstanding_limit / 16));
+        self.writes < Limit::WindowWrites.of(window)
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct NextRequest {
     pub(crate) is_memory_low: bool,
     /// Writes are slowed for a snapshot, so every queued byte delays the other clients.
     pub(crate) is_braking: bool,
-    pub(crate) unread: UnreadReplies,
+    pub(crate) has_many_unread_replies: bool,
     /// The number of the connection's unanswered requests, and the sum of their costs.
     pub(crate) own_requests: usize,
     pub(crate) own_cost: usize,
@@ -42,13 +42,6 @@ pub(crate) struct NextRequest {
     /// The latency of the connection's last reply.
     pub(crate) latency_ns: u64,
     pub(crate) now_ns: u64,
-}
-
-/// The replies that a connection has not sent yet, and their present limit.
-#[derive(Clone, Copy)]
-pub(crate) struct UnreadReplies {
-    pub(crate) bytes: usize,
-    pub(crate) bytes_max: usize,
 }
 
 /// Whether a connection with a session may start its next request.
@@ -65,7 +58,7 @@ pub(crate) fn may_take(next: &NextRequest, load: &Load) -> Result<(), Wait> {
         () if !next.has_lane_room => Err(Wait::Lane),
         () if next.is_lagging => Err(Wait::Commits),
         () if next.is_behind => Err(Wait::Events),
-        () if next.unread.bytes >= next.unread.bytes_max => Err(Wait::UnreadReplies),
+        () if next.has_many_unread_replies => Err(Wait::UnreadReplies),
         () if next.is_verifying_login => Err(Wait::Login),
         () if next.own_cost >= bounds::connection_request_bytes() => Err(Wait::OwnRequests),
         () if has_outstanding && load.requests() >= next.core_requests_max => Err(Wait::CoreRequests),
@@ -133,7 +126,7 @@ pub(crate) fn may_submit(reads: &EarlierReads, load: &Load) -> Result<(), Wait> 
 pub(crate) struct OldestRequest {
     /// The backlog has events or answers for the connection.
     pub(crate) is_behind: bool,
-    pub(crate) unread: UnreadReplies,
+    pub(crate) has_many_unread_replies: bool,
     pub(crate) is_slice_over: bool,
 }
 
@@ -143,7 +136,7 @@ pub(crate) struct OldestRequest {
 pub(crate) fn may_answer(oldest: &OldestRequest) -> Result<(), Wait> {
     match () {
         () if oldest.is_behind => Err(Wait::Events),
-        () if oldest.unread.bytes >= oldest.unread.bytes_max => Err(Wait::UnreadReplies),
+        () if oldest.has_many_unread_replies => Err(Wait::UnreadReplies),
         () if oldest.is_slice_over => Err(Wait::TimeSlice),
         () => Ok(()),
     }

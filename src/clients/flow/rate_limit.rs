@@ -19,18 +19,14 @@ const DELAY_NS_MIN: u64 = 2_000_000;
 /// How often a connection that is being delayed is logged.
 const LOG_INTERVAL_NS: u64 = 60 * SECOND_NS;
 
-/// Until when the request at the start of the connection's input must wait, in nanoseconds of the server's clock. `None` if
-/// it runs now. Otherwise call this again at that time.
-pub(crate) fn delay_until(
-    context: &CoreContext,
-    connection: &mut Connection,
-    rate: NonZeroU32,
-) -> Option<u64> {
+/// Whether the request at the start of the connection's input must wait. If so, call this again at
+/// `RateLimitState::due_ns`.
+pub(crate) fn must_wait(context: &CoreContext, connection: &mut Connection, rate: NonZeroU32) -> bool {
     let (now_ns, identities) = (context.clock.now_ns(), &connection.identities);
     let state = connection.rate_limit.get_or_insert_default();
     if let Some(due_ns) = state.due_ns {
         state.due_ns = state.due_ns.filter(|_| now_ns < due_ns);
-        return state.due_ns;
+        return state.due_ns.is_some();
     }
     if state.identity_count != identities.len() {
         let is_super = identities.iter().any(|id| id.scheme == "super");
@@ -38,14 +34,14 @@ pub(crate) fn delay_until(
         state.schedule = client.map(|client| context.shared.schedules.for_client(client, now_ns));
         state.identity_count = identities.len();
     }
-    let schedule = state.schedule.as_ref()?;
+    let Some(schedule) = &state.schedule else { return false };
     // No delay exceeds 1/6 of the session timeout.
     let latest_ns = now_ns + u64::from(connection.timeout_ms.unsigned_abs()) * 1_000_000 / 6;
     let due_ns = schedule.reserve(rate, now_ns, latest_ns).unwrap_or(latest_ns);
     if due_ns <= now_ns {
-        return None;
+        return false;
     }
-    let due_ns = *state.due_ns.insert(due_ns.max(now_ns + DELAY_NS_MIN));
+    state.due_ns = Some(due_ns.max(now_ns + DELAY_NS_MIN));
     let client = context.counters.limited.add(Limited::RequestDelayed, identities, 1);
     if now_ns >= state.next_log_ns {
         state.next_log_ns = now_ns + LOG_INTERVAL_NS;
@@ -54,5 +50,5 @@ pub(crate) fn delay_until(
             connection.name()
         );
     }
-    Some(due_ns)
+    true
 }

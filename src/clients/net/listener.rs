@@ -92,10 +92,12 @@ impl ClientAcceptor {
             self.config.reload(&cfg);
         }
         if !self.shared.has_memory_for(host, self.shared.ledger.is_crowded(self.config.buffers.budget)) {
-            return self.refuse(socket, peer, Disconnect::ConnectionMemory, now_ms);
+            self.refuse(socket, peer, Disconnect::ConnectionMemory, now_ms);
+            return AcceptOutcome::Gone;
         }
         if let Err(refused) = self.shared.add_connection(host, self.config.connection_limits) {
-            return self.refuse(socket, peer, refused.reason(), now_ms);
+            self.refuse(socket, peer, refused.reason(), now_ms);
+            return AcceptOutcome::Gone;
         }
         if let Err(error) = set_tcp_nodelay(&socket, true) {
             log::debug!("{peer}: TCP_NODELAY cannot be set: {error}.");
@@ -120,18 +122,11 @@ impl ClientAcceptor {
 
     /// Refuses a connection with a TCP reset (R3), so that the client does not see a success followed by a
     /// close.
-    fn refuse(
-        &mut self,
-        socket: OwnedFd,
-        peer: SocketAddr,
-        reason: Disconnect<'_>,
-        now_ms: u64,
-    ) -> AcceptOutcome {
+    fn refuse(&mut self, socket: OwnedFd, peer: SocketAddr, reason: Disconnect<'_>, now_ms: u64) {
         let line = LogLine::Throttled(self.refusals.entry(reason.name()).or_default().allow(now_ms));
         close::refuse(&self.counters, peer, reason, line);
         // If it fails the connection closes in the ordinary way.
         let _ = socket2::SockRef::from(&socket).set_linger(Some(Duration::ZERO));
-        AcceptOutcome::Gone
     }
 }
 

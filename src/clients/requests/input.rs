@@ -13,7 +13,7 @@ use crate::clients::{
     core::Core,
     flow::{
         bounds,
-        gate::{self, EarlierReads, NextRequest, UnreadReplies},
+        gate::{self, EarlierReads, NextRequest},
         rate_limit,
         wait::Wait,
     },
@@ -175,7 +175,7 @@ impl Core {
             is_verifying_login: matches!(connection.login, LoginStage::Verifying),
             is_memory_low: self.context.memory.is_low(),
             is_braking: self.context.memory.is_braking(),
-            unread: self.unread_replies(connection),
+            has_many_unread_replies: self.has_many_unread_replies(connection),
             own_requests,
             own_cost: connection.outstanding.cost(),
             frame_bytes: intake::frame_bytes(bytes),
@@ -197,8 +197,8 @@ impl Core {
     }
 
     #[inline(always)]
-    pub(super) fn unread_replies(&self, connection: &Connection) -> UnreadReplies {
-        UnreadReplies { bytes: connection.output.reply_bytes(), bytes_max: self.context.memory.pause_bytes() }
+    pub(super) fn has_many_unread_replies(&self, connection: &Connection) -> bool {
+        connection.output.reply_bytes() >= self.context.memory.pause_bytes()
     }
 
     /// Estimates the connection's unanswered reads, and checks whether a write may pass them.
@@ -235,7 +235,7 @@ impl Core {
             return Ok(());
         };
         let is_limited = op_number(payload).and_then(OpCode::from_i32).is_none_or(may_be_throttled);
-        if is_limited && rate_limit::delay_until(&self.context, connection, rate).is_some() {
+        if is_limited && rate_limit::must_wait(&self.context, connection, rate) {
             return Err(Wait::RateLimit);
         }
         Ok(())

@@ -44,9 +44,7 @@ impl Core {
             self.update_charge(connection.output.tail.capacity());
             if !connection.outstanding.has_write() {
                 self.may_answer(connection, &head.waits_for, until_ns)?;
-            } else if self.context.memory.is_overdrawn()
-                && connection.output.reply_bytes() >= self.context.memory.pause_bytes()
-            {
+            } else if self.context.memory.is_overdrawn() && self.has_many_unread_replies(connection) {
                 self.close_for_read_memory(connection);
                 break;
             }
@@ -67,7 +65,7 @@ impl Core {
     fn may_answer(&mut self, connection: &Connection, head: &WaitsFor, until_ns: u64) -> Result<(), Wait> {
         let oldest = OldestRequest {
             is_behind: self.watches.is_behind(connection.id),
-            unread: self.unread_replies(connection),
+            has_many_unread_replies: self.has_many_unread_replies(connection),
             is_slice_over: self.context.clock.now_ns() > until_ns,
         };
         gate::may_answer(&oldest)?;

@@ -190,8 +190,8 @@ impl LocalReads<'_> {
                 None => self.reply_code(connection, xid, ErrorCode::MARSHALLING_ERROR),
             },
             Request::CheckWatches(path, kind) => {
-                let code = match WatcherKind::from_i32(kind) {
-                    Some(kind) if self.watches.contains(connection.id, &path, Modes::of_kind(kind)) => {
+                let code = match WatcherKind::from_i32(kind).map(Modes::of_kind) {
+                    Some(modes) if self.watches.table().contains(connection.id.slot, &path, modes) => {
                         ErrorCode::OK
                     }
                     Some(_) => ErrorCode::NO_WATCHER,
@@ -200,8 +200,10 @@ impl LocalReads<'_> {
                 self.reply_code(connection, xid, code);
             }
             Request::RemoveWatches(path, kind) => {
-                let code = match WatcherKind::from_i32(kind) {
-                    Some(kind) if self.remove_watch(connection, &path, Modes::of_kind(kind)) => ErrorCode::OK,
+                let code = match WatcherKind::from_i32(kind).map(Modes::of_kind) {
+                    Some(modes) if self.watches.remove(self.reader, connection.id, &path, modes) => {
+                        ErrorCode::OK
+                    }
                     Some(_) => ErrorCode::NO_WATCHER,
                     None => ErrorCode::MARSHALLING_ERROR,
                 };
@@ -336,10 +338,6 @@ impl LocalReads<'_> {
         self.watches.add(self.reader, connection.id, path, modes);
     }
 
-    fn remove_watch(&mut self, connection: &Connection, path: &str, modes: Modes) -> bool {
-        self.watches.remove(self.reader, connection.id, path, modes)
-    }
-
     /// W20: sends the events that a reconnecting client missed and may read, before the reply. Restores its other watches.
     ///
     /// | list | node is gone | changed since | else |
@@ -414,7 +412,7 @@ impl LocalReads<'_> {
             }
             let kind = EventKind::from_i32(number).expect("made of one");
             let modes = if kind == EventKind::NodeChildrenChanged { Modes::CHILD } else { Modes::DATA };
-            self.remove_watch(connection, &path, modes);
+            self.watches.remove(self.reader, connection.id, &path, modes);
             self.put_missed(connection, &path, kind);
         }
     }

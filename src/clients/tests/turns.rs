@@ -56,8 +56,8 @@ fn clients_that_leave_together_share_a_budget_and_free_all_their_memory() {
     });
     assert!(turns > Some(10), "{turns:?}");
     assert_eq!((story.core.watches.bytes(), story.core.watches.table().len()), (needed, 20 * BUDGET));
-    assert!((0..20 * BUDGET).all(|number| story.core.watches.contains(
-        stays,
+    assert!((0..20 * BUDGET).all(|number| story.core.watches.table().contains(
+        stays.slot,
         &format!("/stays-{number}"),
         Modes::DATA
     )));

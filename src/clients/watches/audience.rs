@@ -8,7 +8,6 @@
 use super::{Modes, WatchTable};
 use crate::clients::{flow::bounds, lanes::backlog::Round};
 use hashbrown::HashMap;
-use zkfast_wire::EventKind;
 
 /// The most hash lookups of one check, which take a few milliseconds. After as many, a turn begins no more
 /// checks.
@@ -48,14 +47,9 @@ pub(crate) struct EventAudience {
 }
 
 impl EventAudience {
-    /// Puts all connections behind. No check may run until each event has been passed to [`Self::note`].
+    /// Puts all connections behind. No check may run until `triggered` has all paths of the transaction.
     pub(crate) fn begin_round(&mut self) {
         self.round += 1;
-    }
-
-    /// Notes the watched paths that an event of a large transaction triggers.
-    pub(super) fn note(&mut self, table: &WatchTable, path: &str, kind: EventKind) {
-        table.find_triggered(path, kind, |index, modes| self.add_triggered(index, modes));
     }
 
     /// Records that the watch table has moved a path to another index.
@@ -65,7 +59,7 @@ impl EventAudience {
         }
     }
 
-    fn add_triggered(&mut self, index: u32, modes: Modes) {
+    pub(super) fn add_triggered(&mut self, index: u32, modes: Modes) {
         let known = self.triggered.entry(index).or_insert(modes);
         *known = known.or(modes);
     }

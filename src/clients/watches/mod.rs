@@ -59,30 +59,28 @@ struct Watch {
 
 /// A record's modes and one flag. They are in an array of their own, so that a record has no padding.
 #[derive(Clone, Copy, Debug)]
-struct WatchFlags {
-    modes: Modes,
-}
+struct WatchFlags(u8);
 
 impl WatchFlags {
-    /// The bit of `modes` that marks a watch as listed in `by_pair`. A watch without it has been alone on its
+    /// The bit that marks a watch as listed in `by_pair`. A watch without it has been alone on its
     /// path since it was created, so it is the first in the path's list.
     const INDEXED: u8 = 1 << 7;
-    const NEW: Self = Self { modes: Modes(0) };
+    const NEW: Self = Self(0);
 
     const fn modes(self) -> Modes {
-        Modes(self.modes.0 & !Self::INDEXED)
+        Modes(self.0 & !Self::INDEXED)
     }
 
     const fn is_indexed(self) -> bool {
-        self.modes.0 & Self::INDEXED != 0
+        self.0 & Self::INDEXED != 0
     }
 
     const fn set_modes(&mut self, modes: Modes) {
-        self.modes = Modes(modes.0 | self.modes.0 & Self::INDEXED);
+        self.0 = modes.0 | self.0 & Self::INDEXED;
     }
 
     const fn set_indexed(&mut self) {
-        self.modes.0 |= Self::INDEXED;
+        self.0 |= Self::INDEXED;
     }
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct EventRun {
 /// Owns the core's [`WatchTable`].
 #[derive(Debug)]
 pub(crate) struct WatchRegistry {
-    core: u16,
+    core: u32,
     counters: Arc<CoreCounters>,
     table: WatchTable,
     /// The memory of the table, bytes.
@@ -80,7 +80,7 @@ pub(crate) struct WatchRegistry {
 impl WatchRegistry {
     pub(crate) fn new(core: u16, counters: Arc<CoreCounters>, per_session: Option<NonZeroU32>) -> Self {
         Self {
-            core,
+            core: core.into(),
             counters,
             table: WatchTable::default(),
             bytes: 0,
@@ -171,7 +171,7 @@ impl WatchRegistry {
     /// Records the watched paths that an event in the backlog triggers.
     pub(crate) fn note(&mut self, path: &str, kind: EventKind) {
         self.work += 1;
-        self.audience.note(&self.table, path, kind);
+        self.table.find_triggered(path, kind, |index, modes| self.audience.add_triggered(index, modes));
     }
 
     /// Begins to free the table's vacant memory, if that exceeds `spare_bytes`.
@@ -237,10 +237,6 @@ impl WatchRegistry {
         self.publish_count();
     }
 
-    pub(crate) fn contains(&self, id: ConnectionId, path: &str, modes: Modes) -> bool {
-        self.table.contains(id.slot, path, modes)
-    }
-
     /// Lists one turn's worth of watches for the `wch*` commands (W25), from the front of the path indices
     /// `left`. `session` maps a slot to its session.
     pub(crate) fn list_piece(
@@ -284,7 +280,7 @@ impl WatchRegistry {
     pub(crate) fn may_fire(&mut self, reader: &Reader, changes: &[Change]) -> bool {
         let work = self.work + changes.len();
         if work > bounds::watches_per_turn()
-            || changes.iter().any(|change| reader.may_interest(change, self.core.into()))
+            || changes.iter().any(|change| reader.may_interest(change, self.core))
         {
             return true;
         }
@@ -371,25 +367,23 @@ impl WatchRegistry {
 /// Registers a core's watched paths in the tree's interest masks.
 struct TreeInterests<'a> {
     reader: &'a Reader,
-    core: u16,
+    core: u32,
 }
 
 impl Interests for TreeInterests<'_> {
     fn watch(&mut self, path: &str, recursive: bool) {
-        let core = u32::from(self.core);
         if recursive {
-            self.reader.set_recursive_interest(path, core);
+            self.reader.set_recursive_interest(path, self.core);
         } else {
-            self.reader.set_interest(path, core);
+            self.reader.set_interest(path, self.core);
         }
     }
 
     fn unwatch(&mut self, path: &str, recursive: bool) {
-        let core = u32::from(self.core);
         if recursive {
-            self.reader.clear_recursive_interest(path, core);
+            self.reader.clear_recursive_interest(path, self.core);
         } else {
-            self.reader.clear_interest(path, core);
+            self.reader.clear_interest(path, self.core);
         }
     }
 }
