@@ -84,7 +84,7 @@ pub struct Client {
     chroot: String,
     stream: Option<ClientStream<Box<dyn Duplex>>>,
     buffer: Vec<u8>,
-    retry_at: Instant,
+    next_connect_at: Instant,
     retry_pause: Duration,
     handshake_at: Instant,
     /// ClickHouse Keeper's feature flags on the current connection, once they are read.
@@ -106,7 +106,7 @@ impl Client {
             chroot: servers.chroot,
             stream: None,
             buffer: vec![0; READ_BYTES_MIN],
-            retry_at: now,
+            next_connect_at: now,
             retry_pause: RETRY_PAUSE_MIN,
             handshake_at: now,
             keeper_features: None,
@@ -193,7 +193,7 @@ impl Client {
             if left.is_zero() || !matches!(outcome, Err(ClientError::Unreachable(_))) {
                 return outcome;
             }
-            thread::sleep(self.retry_at.saturating_duration_since(Instant::now()).min(left));
+            thread::sleep(self.next_connect_at.saturating_duration_since(Instant::now()).min(left));
         }
     }
 
@@ -222,7 +222,7 @@ impl Client {
                 let (op, request) = (operation.request.op(), KeeperRequest::Alone(operation));
                 let pending =
                     self.session.enqueue_encoded(op, None, |out| request.encode(out), Instant::now());
-                self.session.limit_reply(&pending, ReplyLimit::Whole(self.page_bytes / 4));
+                self.session.limit_reply(&pending, ReplyLimit::WholeBody(self.page_bytes / 4));
                 pending
             }
             Err(error) => PendingReply::failed(error),
@@ -288,7 +288,7 @@ impl Client {
                 let _ = self.turn(left);
             } else if self.state().has_ended() || self.servers.is_empty() {
                 return None;
-            } else if let Some(pause) = self.retry_at.checked_duration_since(Instant::now()) {
+            } else if let Some(pause) = self.next_connect_at.checked_duration_since(Instant::now()) {
                 thread::sleep(pause.min(left));
             } else {
                 let _ = self.try_servers();
@@ -310,7 +310,7 @@ impl Client {
                 break;
             }
         }
-        if self.stream.is_none() && Instant::now() >= self.retry_at {
+        if self.stream.is_none() && Instant::now() >= self.next_connect_at {
             let _ = self.try_servers();
         }
     }
@@ -345,7 +345,7 @@ impl Client {
             match self.try_server(&server) {
                 Ok(()) => {
                     // A server that accepts and then drops every connection must not make the client spin.
-                    self.retry_at = Instant::now() + RETRY_PAUSE_MIN;
+                    self.next_connect_at = Instant::now() + RETRY_PAUSE_MIN;
                     self.retry_pause = RETRY_PAUSE_MIN;
                     return Ok(());
                 }
@@ -353,7 +353,7 @@ impl Client {
                 Err(error) => attempts.push((server.to_string(), error)),
             }
         }
-        self.retry_at = Instant::now() + self.retry_pause;
+        self.next_connect_at = Instant::now() + self.retry_pause;
         self.retry_pause = (self.retry_pause * 2).min(RETRY_PAUSE_MAX);
         Err(ClientError::Unreachable(attempts))
     }

@@ -3,7 +3,6 @@
 use crate::path;
 use std::{fmt, str::FromStr};
 
-/// The port of a server that is named without one.
 const DEFAULT_PORT: u16 = 2181;
 
 /// One server. Its name is resolved again for each connection.

@@ -4,26 +4,12 @@ use crate::stream::{ClientStream, READ_BYTES_MIN};
 use rustls::ClientConnection;
 use std::{
     io::{self, Read, Write},
-    net::{SocketAddr, TcpStream},
+    net::TcpStream,
     time::Duration,
 };
 
-/// Sends `command` and returns the reply, cut at `bytes_max`; empty if the server closes the connection without one. `timeout`
-/// holds for connecting and for each read.
-///
-/// # Errors
-/// If the server cannot be reached, or the connection fails before the first byte of a reply.
-pub fn four_letter_command(
-    address: SocketAddr,
-    tls: Option<ClientConnection>,
-    command: &str,
-    timeout: Duration,
-    bytes_max: usize,
-) -> io::Result<String> {
-    four_letter_command_over(TcpStream::connect_timeout(&address, timeout)?, tls, command, timeout, bytes_max)
-}
-
-/// As [`four_letter_command`], over a connected socket.
+/// Sends `command` over a connected socket, and returns the reply, cut at `bytes_max`. The reply is empty if
+/// the server closes the connection without one. `timeout` holds for each read and write.
 ///
 /// # Errors
 /// If the connection fails before the first byte of a reply.

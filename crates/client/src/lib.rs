@@ -65,7 +65,7 @@ pub use children::ChildNames;
 pub use connect_string::{ConnectString, InvalidConnectString, ServerAddress};
 pub use error::{ClientError, ConnectionError};
 pub use event::{ClientEvent, ClientState, RemovedWatch};
-pub use four_letter::{four_letter_command, four_letter_command_over};
+pub use four_letter::four_letter_command_over;
 pub use live::LiveClient;
 pub use login::SaslLogin;
 pub use multi::{MultiError, MultiWrite};

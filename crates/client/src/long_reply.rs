@@ -12,7 +12,7 @@ const INT_BYTES: usize = size_of::<i32>();
 #[derive(Clone, Debug)]
 pub(crate) enum ReplyLimit {
     /// A body of more bytes is dropped, and the reply's code becomes MarshallingError.
-    Whole(usize),
+    WholeBody(usize),
     /// For getChildren2: the first names that sort after `after`, up to about `bytes_max`. If more names
     /// follow them, the body has one more byte after its stat.
     Page { after: Option<Vec<u8>>, bytes_max: usize },
@@ -22,7 +22,7 @@ impl ReplyLimit {
     /// Whether a body of this length is passed to the caller unchanged.
     pub(crate) fn allows(&self, body_bytes: usize) -> bool {
         match self {
-            Self::Whole(bytes_max) | Self::Page { after: None, bytes_max } => body_bytes <= *bytes_max,
+            Self::WholeBody(bytes_max) | Self::Page { after: None, bytes_max } => body_bytes <= *bytes_max,
             Self::Page { after: Some(_), .. } => false,
         }
     }
@@ -40,7 +40,7 @@ pub(crate) struct LongReply {
 impl LongReply {
     pub(crate) fn new(header: ReplyHeader, body_bytes: usize, limit: ReplyLimit) -> Self {
         let page = match limit {
-            ReplyLimit::Whole(_) => None,
+            ReplyLimit::WholeBody(_) => None,
             ReplyLimit::Page { after, bytes_max } => Some(Page::new(after, bytes_max.min(2 * body_bytes))),
         };
         Self { header, left_bytes: body_bytes, page }

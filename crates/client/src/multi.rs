@@ -3,7 +3,7 @@
 use crate::{
     blocking::Client,
     error::ClientError,
-    operations::{CreateMode, unexpected},
+    operations::{CreateMode, mismatched_reply},
 };
 use zkfast_wire::{
     Acl, MultiResult, Reply, Request,
@@ -90,12 +90,12 @@ impl Client {
             MultiResult::DataSet(stat) => Ok(MultiResult::DataSet(stat)),
             MultiResult::Checked => Ok(MultiResult::Checked),
             MultiResult::Data(..) | MultiResult::Children(_) | MultiResult::Error(_) => {
-                Err(unexpected().into())
+                Err(mismatched_reply().into())
             }
         };
         match response.reply()? {
             Reply::Multi(results) if results.len() == count => results.into_iter().map(own_result).collect(),
-            _ => Err(unexpected().into()),
+            _ => Err(mismatched_reply().into()),
         }
     }
 }

@@ -52,7 +52,7 @@ impl CreateMode {
     }
 }
 
-pub(crate) fn unexpected() -> ClientError {
+pub(crate) fn mismatched_reply() -> ClientError {
     ClientError::Connection(ConnectionError::Protocol("the reply does not fit the request".to_owned()))
 }
 
@@ -73,19 +73,19 @@ impl Response {
 
     /// The reply to exists, setData or setACL.
     pub fn stat(&self) -> Result<Stat, ClientError> {
-        let Reply::Stat(stat) = self.reply()? else { return Err(unexpected()) };
+        let Reply::Stat(stat) = self.reply()? else { return Err(mismatched_reply()) };
         Ok(stat)
     }
 
     /// The reply to getData or reconfig. Null data differs from empty data.
     pub fn data(&self) -> Result<(Option<Vec<u8>>, Stat), ClientError> {
-        let Reply::Data(data, stat) = self.reply()? else { return Err(unexpected()) };
+        let Reply::Data(data, stat) = self.reply()? else { return Err(mismatched_reply()) };
         Ok((data.map(<[u8]>::to_vec), stat))
     }
 
     /// The reply to getChildren2, sorted as Java sorts strings.
     pub fn children(&self) -> Result<(Vec<String>, Stat), ClientError> {
-        let Reply::NamesStat(names, stat) = self.reply()? else { return Err(unexpected()) };
+        let Reply::NamesStat(names, stat) = self.reply()? else { return Err(mismatched_reply()) };
         // A name has no character beyond U+FFFF, so the order of its bytes is that of its UTF-16 units.
         let mut names = Vec::from_iter(names.into_iter().map(Cow::into_owned));
         names.sort_unstable();
@@ -94,7 +94,7 @@ impl Response {
 
     /// The reply to getACL.
     pub fn acl(&self) -> Result<(Vec<Acl<'static>>, Stat), ClientError> {
-        let Reply::Acl(acl, stat) = self.reply()? else { return Err(unexpected()) };
+        let Reply::Acl(acl, stat) = self.reply()? else { return Err(mismatched_reply()) };
         Ok((acl.into_iter().flatten().map(Acl::into_owned).collect(), stat))
     }
 }
@@ -110,7 +110,7 @@ impl Client {
     ) -> Result<String, ClientError> {
         match self.call(mode.request(path, data, acl))?.reply()? {
             Reply::Path(Some(path)) | Reply::PathStat(path, _) => Ok(self.client_path(&path).to_owned()),
-            _ => Err(unexpected()),
+            _ => Err(mismatched_reply()),
         }
     }
 
@@ -164,7 +164,7 @@ impl Client {
     /// The identities that the server knows this connection by.
     pub fn who_am_i(&mut self) -> Result<Vec<Id<'static>>, ClientError> {
         let response = self.call(Request::WhoAmI)?;
-        let Reply::ClientInfos(infos) = response.reply()? else { return Err(unexpected()) };
+        let Reply::ClientInfos(infos) = response.reply()? else { return Err(mismatched_reply()) };
         Ok(infos.iter().map(|info| Id::new(&info.scheme, &info.user).into_owned()).collect())
     }
 
@@ -181,14 +181,14 @@ impl Client {
     /// This session's ephemeral nodes whose paths begin with `prefix`, in the server's order.
     pub fn ephemerals(&mut self, prefix: &str) -> Result<Vec<String>, ClientError> {
         let response = self.call(Request::GetEphemerals(Some(prefix.into())))?;
-        let Reply::Names(paths) = response.reply()? else { return Err(unexpected()) };
+        let Reply::Names(paths) = response.reply()? else { return Err(mismatched_reply()) };
         Ok(paths.iter().map(|path| self.client_path(path).to_owned()).collect())
     }
 
     /// The number of nodes below a node, at any depth.
     pub fn descendant_count(&mut self, path: &str) -> Result<i32, ClientError> {
         let response = self.call(Request::GetAllChildrenNumber(path.into()))?;
-        let Reply::Count(count) = response.reply()? else { return Err(unexpected()) };
+        let Reply::Count(count) = response.reply()? else { return Err(mismatched_reply()) };
         Ok(count)
     }
 

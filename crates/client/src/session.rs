@@ -134,7 +134,7 @@ pub struct ClientSession {
     phase: Phase,
     granted: ConnectResponse,
     /// A session from a read-only server exists on that server alone, and is not offered to the next.
-    is_global: bool,
+    has_global_session: bool,
     last_zxid: Zxid,
     next_xid: i32,
     /// Oldest first: replies come in the order of the requests.
@@ -165,7 +165,7 @@ impl ClientSession {
             state: ClientState::Disconnected,
             phase: Phase::Down,
             granted: ConnectResponse::refused(None),
-            is_global: false,
+            has_global_session: false,
             last_zxid: Zxid::ZERO,
             next_xid: 1,
             in_flight: VecDeque::new(),
@@ -206,7 +206,7 @@ impl ClientSession {
     pub fn connect(&mut self, login: Option<(SaslLogin, Vec<u8>)>, now: Instant) {
         assert!(!self.state.has_ended());
         assert!(matches!(self.phase, Phase::Down));
-        let known = if self.is_global { self.granted } else { ConnectResponse::refused(None) };
+        let known = if self.has_global_session { self.granted } else { ConnectResponse::refused(None) };
         let hello = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: self.last_zxid,
@@ -231,7 +231,7 @@ impl ClientSession {
         for reply in requests.chain(self.auths_in_flight.drain(..).flatten()) {
             reply.complete(Err(ClientError::Connection(cause.clone())));
         }
-        self.enter(match cause {
+        self.change_state(match cause {
             ConnectionError::SessionExpired => ClientState::Expired,
             ConnectionError::AuthFailed(_) => ClientState::AuthFailed,
             _ => ClientState::Disconnected,
@@ -240,7 +240,7 @@ impl ClientSession {
 
     /// Ends the session on this side. Unless the server has answered closeSession, it keeps the session until its timeout.
     pub fn abandon(&mut self) {
-        self.enter(ClientState::Closed);
+        self.change_state(ClientState::Closed);
         self.disconnect(&ConnectionError::Closed);
     }
 
@@ -410,7 +410,7 @@ impl ClientSession {
         self.last_sent = now;
     }
 
-    fn enter(&mut self, state: ClientState) {
+    fn change_state(&mut self, state: ClientState) {
         if self.state != state && !self.state.has_ended() {
             self.state = state;
             self.events.push_back(ClientEvent::State(state));
@@ -485,7 +485,7 @@ impl ClientSession {
                     return Err(ConnectionError::SessionExpired);
                 }
                 self.granted = granted;
-                self.is_global |= granted.read_only != Some(true);
+                self.has_global_session |= granted.read_only != Some(true);
                 login
             }
             Phase::Login(mut login) => {
@@ -521,7 +521,7 @@ impl ClientSession {
         for request in self.watches.requests(self.last_zxid) {
             request.write(Xid::SET_WATCHES, &mut self.output);
         }
-        self.enter(match self.granted.read_only {
+        self.change_state(match self.granted.read_only {
             Some(true) => ClientState::ConnectedReadOnly,
             _ => ClientState::Connected,
         });
@@ -533,6 +533,7 @@ impl ClientSession {
         match xid {
             Xid::NOTIFICATION => self.receive_event(&WatcherEvent::decode(&mut Decoder::new(&body))?, zxid),
             Xid::SET_WATCHES => {}
+            // The reply to a ping of the caller is handled like that to any other request, below.
             Xid::PING if oldest != Some(xid) => self.pings_in_flight = self.pings_in_flight.saturating_sub(1),
             Xid::AUTH if !code.is_ok() => {
                 return Err(ConnectionError::AuthFailed(format!(
@@ -560,7 +561,7 @@ impl ClientSession {
                     Some(WatchChange::Remove(..)) | None => {}
                 }
                 if request.op == OpCode::CloseSession {
-                    self.enter(ClientState::Closed);
+                    self.change_state(ClientState::Closed);
                 }
                 request.reply.complete(Ok(Response { op: request.op, zxid, code, body: body.into_owned() }));
             }

@@ -26,11 +26,6 @@ impl<S> ClientStream<S> {
     pub fn new(socket: S, tls: Option<ClientConnection>) -> Self {
         Self { socket, tls: tls.map(Box::new) }
     }
-
-    /// Whether the connection uses TLS.
-    pub fn is_secure(&self) -> bool {
-        self.tls.is_some()
-    }
 }
 
 impl<S: Read + Write> Read for ClientStream<S> {

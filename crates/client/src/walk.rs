@@ -69,7 +69,6 @@ pub struct Visit {
     pub node: Result<WalkedNode, ClientError>,
 }
 
-/// What a walk reads.
 #[derive(Debug)]
 struct Reads {
     options: WalkOptions,
