@@ -6,7 +6,7 @@
 
 use crate::{
     group::Group,
-    rows::{Lengths, WARMUP, load},
+    rows::{Lengths, WARMUP, load, settings_of},
     servers::{Product, Server, free_ports},
     table::Sample,
 };
@@ -20,8 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Requests over HTTP a second.
-pub const REQUESTS: f64 = 1000.0;
+pub const REQUESTS_PER_SECOND: f64 = 1000.0;
 /// Rounds for each of `--pairs`. A p99 is far noisier than a rate.
 const ROUNDS_A_PAIR: usize = 6;
 
@@ -43,9 +42,9 @@ pub fn measure(
     };
     let (server, _neighbour) = (start("a", ports[0], ports[1])?, start("b", ports[2], ports[3])?);
     let hosts = server.hosts.clone();
-    let group = Group::of(server, hosts);
-    let arguments = format!("--writes {sets_a_second}/s --poisson --in-flight 100 -c 32");
-    let sets = |pair, measure| load(&arguments, &group, pair, WARMUP, measure);
+    let group = Group::standalone(server, hosts);
+    let settings = settings_of(&format!("--writes {sets_a_second}/s --poisson --in-flight 100 -c 32"))?;
+    let sets = |pair, measure| load(&settings, &group, pair, WARMUP, measure);
     sets(0, lengths.warmup_min.max(WARMUP))?;
     let (mut samples, mut rates) = ([const { Vec::new() }; 3], Vec::new());
     for pair in 1..=ROUNDS_A_PAIR * lengths.pairs {
@@ -73,7 +72,9 @@ fn request_until(port: u16, paths: &[String], is_over: &AtomicBool) -> anyhow::R
     let mut answers = BufReader::with_capacity(64 << 10, &socket);
     let (began, mut answered) = (Instant::now(), 0.0);
     for path in paths.iter().cycle().take_while(|_| !is_over.load(Relaxed)) {
-        thread::sleep(Duration::from_secs_f64(answered / REQUESTS).saturating_sub(began.elapsed()));
+        thread::sleep(
+            Duration::from_secs_f64(answered / REQUESTS_PER_SECOND).saturating_sub(began.elapsed()),
+        );
         (&socket).write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())?;
         let head = answers.by_ref().lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
         let head = head.collect::<io::Result<Vec<String>>>()?;

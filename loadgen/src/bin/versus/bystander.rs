@@ -3,7 +3,7 @@
 
 use crate::{
     group::Group,
-    rows::{Compared, Lengths, WARMUP, load, warm_and_measure},
+    rows::{Compared, Lengths, WARMUP, load, settings_of, warm_and_measure},
     table::Spread,
 };
 use anyhow::ensure;
@@ -22,15 +22,13 @@ use zkfast_wire::{Decoder, OpCode, Stat};
 /// The saturating clients, and the requests that each has in flight.
 pub const LOADS: [(usize, usize); 2] = [(1, 5000), (50, 1000)];
 
-/// The pause between two writes of the bystander.
-const PAUSE: Duration = Duration::from_millis(2);
+const PAUSE_BETWEEN_WRITES: Duration = Duration::from_millis(2);
 
 /// A write counts if more transactions than this came between it and the one before: the load was running.
 const OTHER_WRITES_MIN: i64 = 10;
 
 const PATH: &str = "/bystander";
 
-/// One measurement of one server.
 #[derive(Clone, Copy, Debug)]
 pub struct BystanderSample {
     /// The bystander's median write, milliseconds.
@@ -46,11 +44,12 @@ pub fn measure(
     lengths: Lengths,
 ) -> anyhow::Result<Compared<BystanderSample>> {
     let arguments = format!("--closed --mix set -c {clients} --in-flight {in_flight}");
+    let settings = settings_of(&arguments)?;
     warm_and_measure(groups, &arguments, lengths, |group, pair| {
         let (hosts, is_over) = (&group.hosts, AtomicBool::new(false));
         thread::scope(|scope| {
             let bystander = scope.spawn(|| write_until(hosts, &is_over));
-            let sample = load(&arguments, group, pair, WARMUP, lengths.measure);
+            let sample = load(&settings, group, pair, WARMUP, lengths.measure);
             is_over.store(true, Relaxed);
             let median_ms = bystander.join().expect("the bystander does not panic");
             Ok(BystanderSample { rate: sample?.rate, median_ms: median_ms? })
@@ -72,7 +71,7 @@ fn write_until(hosts: &Hosts, is_over: &AtomicBool) -> anyhow::Result<f64> {
         if zxid - std::mem::replace(&mut last_zxid, zxid) > OTHER_WRITES_MIN {
             latencies_ms.push(latency.as_secs_f64() * 1e3);
         }
-        thread::sleep(PAUSE);
+        thread::sleep(PAUSE_BETWEEN_WRITES);
     }
     client.close();
     ensure!(!latencies_ms.is_empty(), "no set of the bystander was answered during the load");

@@ -73,11 +73,12 @@ pub fn load(
         .with_context(|| format!("cannot start {GENERATOR}"))?;
     let lines: Vec<_> = BufReader::new(child.stdout.take().expect("piped"))
         .lines()
-        .map(|line| anyhow::Ok((line?, [group.cpu()?[2], process::usage(child.id())?.cpu])))
+        .map(|line| anyhow::Ok((line?, [group.cpu()?, process::usage(child.id())?.cpu])))
         .collect();
     let status = child.wait()?;
     ensure!(status.success(), "{GENERATOR} ended with {status}; see {}", group.logs());
     let lines = lines.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    // The generator prints a line at the start of the measurement, one at its end, and then the result.
     let [(_, begin), (_, end), (result, _)] = &lines[..] else { bail!("{GENERATOR} printed {lines:?}") };
     let sample = sample_of(result, [0, 1].map(|at| end[at] - begin[at]), measure)?;
     Ok(Sample { resident_mb: [before_mb, group.resident_mb()?], ..sample })

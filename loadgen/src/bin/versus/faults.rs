@@ -48,7 +48,7 @@ impl Watcher for Killer<'_> {
 /// Kills a follower with SIGKILL while clients of the other two servers write at a steady rate, and then
 /// restarts it.
 pub fn lose_follower(group: &mut Group, round: usize) -> anyhow::Result<Disturbance> {
-    let leader = group.leader()?;
+    let leader = group.leader_index()?;
     let victim = (leader + 1) % group.hosts.list.len();
     let list = group.hosts.list.iter().enumerate().filter(|(at, _)| *at != victim);
     let hosts = Hosts { list: list.map(|(_, host)| host.clone()).collect(), ..group.hosts.clone() };

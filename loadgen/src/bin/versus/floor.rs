@@ -5,7 +5,7 @@
 //! sockets, sends proposals, writes the log, and sends acknowledgements, commits and replies. Nothing is
 //! served during a log write.
 
-use crate::limit::{BYTES_MAX, EVENTS_MAX, put_reply};
+use crate::limit::{BYTES_MAX, EPOLL_EVENTS_MAX, put_reply};
 use anyhow::{Context, bail};
 use rustix::{
     buffer::spare_capacity,
@@ -40,8 +40,7 @@ const FILE_BYTES: u64 = 32 << 20;
 /// the rest of a transaction's header and for its digest.
 const FILLER: [u8; 35] = [1; 35];
 
-/// The id of the leader.
-const LEADER: u8 = 1;
+const LEADER_ID: u8 = 1;
 
 /// The first byte of a message between servers. A record is a request on its way to the leader, and a
 /// proposal on its way back. A count of records is likewise an acknowledgement or a commit.
@@ -50,8 +49,7 @@ const COUNT: u8 = 1;
 
 const LISTENER_TOKEN: u64 = u64::MAX;
 
-/// How soon a full socket is tried again.
-const RETRY: Timespec = Timespec { tv_sec: 0, tv_nsec: 1_000_000 };
+const FULL_SOCKET_RETRY: Timespec = Timespec { tv_sec: 0, tv_nsec: 1_000_000 };
 
 /// A preallocated file, written with the same calls and buffers as zkfast's log.
 struct CircularLog {
@@ -134,7 +132,7 @@ struct FloorServer {
 /// Fails if the leader cannot listen at `leader_port`, or does not within 10 s.
 pub fn connect(id: u8, leader_port: u16) -> anyhow::Result<Vec<TcpStream>> {
     let address = ("127.0.0.1", leader_port);
-    if id == LEADER {
+    if id == LEADER_ID {
         return Ok(TcpListener::bind(address)?.incoming().take(2).collect::<io::Result<_>>()?);
     }
     for _ in 0..1000 {
@@ -163,9 +161,9 @@ pub fn serve(listener: &TcpListener, directory: &Path, id: u8, peers: Vec<TcpStr
     };
     peers.into_iter().try_for_each(|socket| server.add(socket))?;
     epoll::add(&server.epoll, listener, EventData::new_u64(LISTENER_TOKEN), EventFlags::IN)?;
-    let (mut events, mut input) = (Vec::with_capacity(EVENTS_MAX), vec![0; BYTES_MAX]);
+    let (mut events, mut input) = (Vec::with_capacity(EPOLL_EVENTS_MAX), vec![0; BYTES_MAX]);
     loop {
-        let limit = (!server.dirty.is_empty()).then_some(&RETRY);
+        let limit = (!server.dirty.is_empty()).then_some(&FULL_SOCKET_RETRY);
         match epoll::wait(&server.epoll, spare_capacity(&mut events), limit) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
@@ -231,7 +229,7 @@ impl FloorServer {
         put_reply(request, has_session, reply).context("a malformed request")?;
         let record = [&[self.id][..], &FILLER, request].concat();
         match self.id {
-            LEADER => self.append(&record)?,
+            LEADER_ID => self.append(&record)?,
             _ => self.send_to_peers(RECORD, &record),
         }
         Ok(())
@@ -242,7 +240,7 @@ impl FloorServer {
         if record[0] == self.id {
             self.own_records.push_back(self.log.appended);
         }
-        if self.id == LEADER {
+        if self.id == LEADER_ID {
             self.send_to_peers(RECORD, record);
         }
         Ok(())
@@ -274,7 +272,7 @@ impl FloorServer {
             // The median of the three.
             [one, other, ..] => durable.clamp(one.count.min(other.count), one.count.max(other.count)),
         };
-        let count = if self.id == LEADER { committed } else { durable };
+        let count = if self.id == LEADER_ID { committed } else { durable };
         if std::mem::replace(&mut self.announced, count) < count {
             self.send_to_peers(COUNT, &count.to_be_bytes());
         }

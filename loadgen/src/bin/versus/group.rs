@@ -39,7 +39,6 @@ fn field(path: &Path, index: usize) -> Option<u64> {
 const SCHEDSTAT_TIME_SLICES: usize = 2;
 const DISK_STAT_FLUSHES: usize = 15;
 
-/// One server or three.
 #[derive(Debug)]
 pub struct Group {
     pub product: Product,
@@ -64,16 +63,14 @@ impl Group {
         let hosts: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let hosts = Hosts::parse(&hosts.join(","))?;
         if let [port] = ports[..] {
-            return Ok(Self::of(Server::start(product, directory, port, lines.to_owned())?, hosts));
+            return Ok(Self::standalone(Server::start(product, directory, port, lines.to_owned())?, hosts));
         }
         let mut members = Vec::new();
         for (id, port) in (1..).zip(ports) {
             let member = Some(EnsembleMember { id, peer_ports: peer_ports.as_chunks().0.to_vec() });
             let directory = directory.join(id.to_string());
-            members.push(Server::spawn(
-                product,
-                ServerConfig { directory, port, member, lines: lines.to_owned() },
-            )?);
+            let config = ServerConfig { directory, port, member, lines: lines.to_owned() };
+            members.push(Server::spawn(product, config)?);
         }
         members.iter_mut().try_for_each(Server::wait)?;
         Ok(Self::new(product.clone(), hosts, members))
@@ -94,16 +91,21 @@ impl Group {
         self.members.iter().map(Server::data_directory).collect()
     }
 
-    /// A group of one standalone server, which the loads reach through `hosts`.
-    pub fn of(server: Server, hosts: Hosts) -> Self {
+    /// The loads reach `server` through `hosts`, which may name its secure port.
+    pub fn standalone(server: Server, hosts: Hosts) -> Self {
         Self::new(server.product.clone(), hosts, vec![server])
     }
 
-    /// CPU time so far of zkfast's pipelines, of its client cores, and of the whole processes; nanoseconds.
-    pub fn cpu(&self) -> anyhow::Result<[u64; 3]> {
+    /// CPU time so far of all servers, nanoseconds.
+    pub fn cpu(&self) -> anyhow::Result<u64> {
+        Ok(usage_of_all(&self.pids())?.unwrap_or_default().cpu)
+    }
+
+    /// CPU time so far of zkfast's pipelines, of its client cores, and of all threads; nanoseconds.
+    pub fn cpu_by_threads(&self) -> anyhow::Result<[u64; 3]> {
         let pids = self.pids();
         let of_threads = |name| pids.iter().map(|pid| cpu_of_threads(*pid, name)).sum();
-        Ok([of_threads("pipeline"), of_threads("client-"), usage_of_all(&pids)?.unwrap_or_default().cpu])
+        Ok([of_threads("pipeline"), of_threads("client-"), self.cpu()?])
     }
 
     /// CPU time so far of HotSpot's JIT compiler threads, nanoseconds.
@@ -134,7 +136,7 @@ impl Group {
         field(&path.join(file), DISK_STAT_FLUSHES).unwrap_or(0)
     }
 
-    /// Resident memory of all of them together, MB.
+    /// The sum over all servers.
     pub fn resident_mb(&self) -> anyhow::Result<f64> {
         Ok(usage_of_all(&self.pids())?.unwrap_or_default().resident_bytes as f64 / 1e6)
     }
@@ -163,8 +165,7 @@ impl Group {
         Ok(())
     }
 
-    /// The index of the leader.
-    pub fn leader(&self) -> anyhow::Result<usize> {
+    pub fn leader_index(&self) -> anyhow::Result<usize> {
         let leads = |host| four_letter_word(host, "srvr").is_ok_and(|text| text.contains("Mode: leader"));
         self.hosts.list.iter().position(leads).context("no member reports Mode: leader")
     }
@@ -191,7 +192,7 @@ impl Group {
     /// Kills the leader, and returns the time until a survivor has accepted a write. Then restarts the killed
     /// server. Fails after 60 s.
     pub fn lose_leader(&mut self, round: usize) -> anyhow::Result<Duration> {
-        let leader = self.leader()?;
+        let leader = self.leader_index()?;
         let survivors: Vec<_> = (0..self.hosts.list.len()).filter(|at| *at != leader).collect();
         ensure!(survivors.len() > 1, "an ensemble of three is needed");
         let (report, reports) = mpsc::channel();

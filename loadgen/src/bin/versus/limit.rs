@@ -25,8 +25,7 @@ const STAT: [u8; Stat::ENCODED_BYTES] = [0; Stat::ENCODED_BYTES];
 /// The largest read, and the largest frame. A four-letter command decodes as a longer frame, which closes its
 /// connection.
 pub const BYTES_MAX: usize = 64 << 10;
-/// The most events of one epoll wait.
-pub const EVENTS_MAX: usize = 1024;
+pub const EPOLL_EVENTS_MAX: usize = 1024;
 
 /// The protocol state of one connection.
 #[derive(Default)]
@@ -110,7 +109,8 @@ pub fn serve(listener: &TcpListener, cores: usize) -> io::Result<()> {
 }
 
 fn serve_clients(epoll: &OwnedFd, accepted: &mpsc::Receiver<Arc<TcpStream>>) {
-    let (mut events, mut input, mut out) = (Vec::with_capacity(EVENTS_MAX), vec![0; BYTES_MAX], Vec::new());
+    let (mut events, mut input, mut out) =
+        (Vec::with_capacity(EPOLL_EVENTS_MAX), vec![0; BYTES_MAX], Vec::new());
     let mut by_descriptor = Vec::new();
     // A process that was suspended gets EINTR.
     while let Ok(_) | Err(Errno::INTR) = epoll::wait(epoll, spare_capacity(&mut events), None) {

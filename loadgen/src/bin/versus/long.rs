@@ -150,7 +150,7 @@ impl LongRun<'_> {
         let [[first_rate, first_cpu], [rate, cpu]] = costs.map(|cost| cost.overall());
         let [rate, cpu] = [rate / first_rate, first_cpu / cpu].map(three_digits);
         let overall = format!("| {title} | - all measurements | ops/s x {rate}, CPU / {cpu} |||||||||");
-        println!("\n{}\n{lines}{overall}\n\n{}", table::HEAD, WriteCost::HEAD);
+        println!("\n{}\n{lines}{overall}\n\n{}", table::LOAD_ROWS_HEADING, WriteCost::HEAD);
         costs.iter().zip(self.names).for_each(|(cost, name)| println!("{}", cost.show(&title, name)));
         if row.id == SNAPSHOT_ROW {
             let holds = !costs[1].has_enough_snapshots() || costs[1].snapshot_ratio() <= 1.0;

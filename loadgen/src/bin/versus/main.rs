@@ -44,10 +44,9 @@ use table::{Spread, verdict};
 const OTHER_ROWS: [&str; 6] =
     ["admin", "bystander", "znodes", "sessions", "three-leader-kill", "three-follower-kill"];
 
-/// The default length of a measurement.
-const SHORT: Duration = Duration::from_secs(2);
+const DEFAULT_LENGTH: Duration = Duration::from_secs(2);
 /// The default length in the rows that must include snapshots and garbage collections.
-const LONG: Duration = Duration::from_secs(20);
+const LONG_DEFAULT_LENGTH: Duration = Duration::from_secs(20);
 
 /// Compare zkfast with Apache ZooKeeper
 #[derive(Debug, Parser)]
@@ -212,6 +211,7 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
             arguments.tmpfs.display()
         );
     }
+    // The rows that are not in `ROWS` need the first product too, except `growth-*`.
     if ids().skip(ROWS.len()).any(|id| wanted(&id) && long::GROWTH.iter().all(|(alone, _)| id != *alone)) {
         products[0].check()?;
     }
@@ -222,7 +222,7 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
     loadgen::measure::process::raise_open_files_limit();
     let lengths = Lengths {
         pairs: arguments.pairs,
-        measure: arguments.seconds.unwrap_or(SHORT),
+        measure: arguments.seconds.unwrap_or(DEFAULT_LENGTH),
         warmup_min: arguments.warmup,
         warmup_max: arguments.max_warmup,
     };
@@ -234,8 +234,7 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
         let names = [baseline(row).map_or(names[0], Product::name), names[1]];
         let parent = if row.kind == RowKind::Tmpfs { &arguments.tmpfs } else { &arguments.directory };
         let compared = match rows::measure(row, &products, scratch(parent)?, lengths, &mut kept) {
-            Ok(Some(compared)) => compared,
-            Ok(None) => continue,
+            Ok(compared) => compared,
             // A server that cannot form an ensemble or use TLS must not prevent the other rows.
             Err(error) if row.servers > 1 || row.tls => {
                 records::report(&error);
@@ -245,7 +244,7 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
             Err(error) => return Err(error),
         };
         if !has_heading {
-            println!("{}", table::HEAD);
+            println!("{}", table::LOAD_ROWS_HEADING);
             has_heading = true;
         }
         table::record(names, &compared);
@@ -268,21 +267,21 @@ fn measure_all(arguments: &Arguments) -> anyhow::Result<bool> {
         meets_goals &= bystander_row(arguments, &products, names, lengths)?;
     }
     if begin_if_wanted("znodes") {
-        meets_goals &= nodes(arguments, &products, names)?;
+        meets_goals &= znodes_row(arguments, &products, names)?;
     }
     if begin_if_wanted("sessions") {
-        meets_goals &= sessions(arguments, &products, names)?;
+        meets_goals &= sessions_row(arguments, &products, names)?;
     }
     if begin_if_wanted("three-leader-kill") {
-        meets_goals &= leader_kills(arguments, &products, names)?;
+        meets_goals &= leader_kill_row(arguments, &products, names)?;
     }
     if begin_if_wanted("three-follower-kill") {
-        meets_goals &= follower_kills(arguments, &products, names)?;
+        meets_goals &= follower_kill_row(arguments, &products, names)?;
     }
     let long = long::LongRun {
         products: &products,
         names,
-        lengths: Lengths { measure: arguments.seconds.unwrap_or(LONG), ..lengths },
+        lengths: Lengths { measure: arguments.seconds.unwrap_or(LONG_DEFAULT_LENGTH), ..lengths },
         znodes: arguments.znodes,
         until_snapshots: arguments.until_snapshots.unwrap_or_default(),
         wanted: &named,
@@ -349,7 +348,7 @@ fn admin_row(arguments: &Arguments, product: &Product, lengths: Lengths) -> anyh
     let [times, at_neighbour] = [1, 2].map(|at| {
         Spread::of(all[0].iter().zip(&all[at]).map(|(without, with)| with.p99_ms / without.p99_ms.max(1e-3)))
     });
-    let least = 0.95 * admin::REQUESTS;
+    let least = 0.95 * admin::REQUESTS_PER_SECOND;
     let holds = [rate.median >= least, times.median <= NOISE_FACTOR];
     let [kept_up, unmoved] = holds.map(verdict);
     println!("| requests answered a second | | {} | >= {least}: {kept_up} |", rate.show());
@@ -401,7 +400,7 @@ fn measure_fresh<T>(
     Ok(all)
 }
 
-fn nodes(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
+fn znodes_row(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
     let all = measure_fresh(arguments, products, |product, directory| {
         scale::nodes(product, directory, arguments.znodes)
     })?;
@@ -414,16 +413,15 @@ fn nodes(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> an
     Ok(meets_goals)
 }
 
-fn sessions(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
-    const ROUNDS: usize = 15;
+fn sessions_row(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
     let all = measure_fresh(arguments, products, |product, directory| {
-        scale::sessions(product, directory, arguments.sessions, ROUNDS)
+        scale::sessions(product, directory, arguments.sessions)
     })?;
     println!("\n| {} sessions | | | goal |\n|---|---|---|---|", arguments.sessions);
     let mut meets_goals = true;
     let alone = "set to last event, sessions watch again after it";
     let with_rereads = "set to last event, sessions read and watch again at once";
-    let print_events = |label, times: fn(&scale::Sessions) -> Spread, goal| {
+    let print_events = |label, times: fn(&scale::SessionsResult) -> Spread, goal| {
         let holds = print_line(label, names, &column(&all, |s| times(s).median), "ms", goal);
         print_line("- fastest round", names, &column(&all, |s| times(s).least), "ms", 0.0);
         print_line("- slowest round", names, &column(&all, |s| times(s).most), "ms", 0.0);
@@ -456,8 +454,7 @@ fn alternate<T>(
     Ok((all, [at_start, resident(&groups)?]))
 }
 
-/// The row `three-leader-kill`.
-fn leader_kills(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
+fn leader_kill_row(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
     let (all, memory) =
         alternate(arguments, products, |group, round| Ok(group.lose_leader(round)?.as_secs_f64() * 1e3))?;
     println!("\n| three servers | | | goal |\n|---|---|---|---|");
@@ -465,8 +462,11 @@ fn leader_kills(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]
     Ok(print_line("kill -9 of the leader to the first accepted write", names, &all, "ms", 300.0))
 }
 
-/// The row `three-follower-kill`.
-fn follower_kills(arguments: &Arguments, products: &[Product; 2], names: [&str; 2]) -> anyhow::Result<bool> {
+fn follower_kill_row(
+    arguments: &Arguments,
+    products: &[Product; 2],
+    names: [&str; 2],
+) -> anyhow::Result<bool> {
     let (all, memory) = alternate(arguments, products, faults::lose_follower)?;
     println!("\n| three servers, 1000 sets a second through two of them | | | goal |\n|---|---|---|---|");
     print_line(

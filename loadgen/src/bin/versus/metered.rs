@@ -96,7 +96,6 @@ impl WriteCost {
         self.snapshots_per_server() < 1.0 && self.seconds < limit.as_secs_f64()
     }
 
-    /// For the file of `--json`.
     pub fn summary(self) -> CostSummary {
         let [rate, cpu_us] = self.overall();
         let (snapshots, snapshot_ratio) = (self.snapshots_per_server(), self.snapshot_ratio());
@@ -169,7 +168,6 @@ impl MeteredGroup {
         self.wait_until_idle()
     }
 
-    /// Warms the servers for loadgen's `arguments`.
     pub fn warm(&self, arguments: &str, lengths: Lengths) -> anyhow::Result<WarmupEnd> {
         let end = warmup::warm(&self.group, arguments, lengths)?;
         self.wait_until_idle().map(|()| end)
@@ -177,7 +175,8 @@ impl MeteredGroup {
 
     /// One measurement of rate and latency only, after the usual warm-up.
     pub fn load(&self, arguments: &str, pair: usize, length: Duration) -> anyhow::Result<Sample> {
-        let sample = rows::load(arguments, &self.group, pair, rows::WARMUP.min(length), length);
+        let sample =
+            rows::load(&rows::settings_of(arguments)?, &self.group, pair, rows::WARMUP.min(length), length);
         self.wait_until_idle().and(sample)
     }
 
@@ -215,8 +214,7 @@ impl MeteredGroup {
             let io = zkfast_procfs::Fields::read(format!("/proc/{pid}/io")).unwrap_or_default();
             io.number("write_bytes").with_context(|| format!("cannot read write_bytes from /proc/{pid}/io"))
         };
-        let [.., cpu] = self.group.cpu()?;
-        Ok((cpu, self.group.pids().into_iter().map(written).sum::<anyhow::Result<_>>()?))
+        Ok((self.group.cpu()?, self.group.pids().into_iter().map(written).sum::<anyhow::Result<_>>()?))
     }
 
     fn wait_until_idle(&self) -> anyhow::Result<()> {

@@ -37,7 +37,6 @@ pub fn open(parent: &Path, logs: Option<&Path>, json: Option<&Path>) -> anyhow::
     Ok(())
 }
 
-/// Opens or creates a file for appending.
 pub fn append_to(path: &Path) -> anyhow::Result<File> {
     let file = File::options().create(true).append(true).open(path);
     file.with_context(|| format!("cannot write {}", path.display()))

@@ -22,7 +22,7 @@ pub fn open(application: &str, directory: &Path) -> anyhow::Result<Recording> {
         status.context("cannot run tar")?.success(),
         "cannot unpack {archive}; run versus in the root of the repository"
     );
-    Recording::open(directory, None, None, &AtomicBool::new(false), &mut Live::new(true, 0))
+    Recording::open(directory, None, None, &AtomicBool::new(false), &mut Live::Quiet)
 }
 
 /// Replays the whole log until the replays add up to `length`. Removing the tree between them is not counted.
@@ -34,7 +34,7 @@ pub fn load(recording: &Recording, group: &Group, length: Duration) -> anyhow::R
     let mut measured = Measured::default();
     let (mut seconds, mut writes, mut cpu_ns, mut client_cpu_ns) = (0.0, 0, 0, 0);
     while seconds < length.as_secs_f64() {
-        let (outcome, report) = recording.run(&settings, None, &Arc::default(), &mut Live::new(true, 0))?;
+        let (outcome, report) = recording.run(&settings, None, &Arc::default(), &mut Live::Quiet)?;
         ensure!(
             report.failures.is_empty() && outcome.errors.is_empty(),
             "the replay has failed on {}: {} {}; see {}",

@@ -140,7 +140,6 @@ const fn three(row: Row) -> Row {
     Row { servers: 3, ..row }
 }
 
-/// The same load over TLS.
 const fn tls(row: Row) -> Row {
     Row { tls: true, ..row }
 }
@@ -236,7 +235,6 @@ pub const ROWS: &[Row] = &[
     beside_etcd(closed("etcd-get-64x16", "get", 64, 16, 0.0, 0.0, 40.0)),
 ];
 
-/// Lengths of a measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Lengths {
     /// The number of measurements of each side.
@@ -261,7 +259,7 @@ struct ServerSetup {
     kind: RowKind,
     servers: usize,
     tls: bool,
-    keys: u64,
+    key_count: u64,
     /// Rows with large values write gigabytes of logs, which are deleted only with the servers.
     value_kb: usize,
 }
@@ -270,11 +268,9 @@ struct ServerSetup {
 pub struct Compared<T> {
     /// The measurements, pair by pair.
     pub samples: [Vec<T>; 2],
-    /// How the warm-ups ended.
     pub warmups: [WarmupEnd; 2],
 }
 
-/// The servers of both sides.
 pub struct Sides {
     groups: [Group; 2],
     setup: ServerSetup,
@@ -292,7 +288,12 @@ struct WarmedUp<'a> {
 
 impl<'a> WarmedUp<'a> {
     fn now(group: &'a Group) -> Self {
-        Self { group, cpu: group.cpu(), switches: group.context_switches(), flushes: group.disk_flushes() }
+        Self {
+            group,
+            cpu: group.cpu_by_threads(),
+            switches: group.context_switches(),
+            flushes: group.disk_flushes(),
+        }
     }
 }
 
@@ -304,62 +305,51 @@ impl Watcher for WarmedUp<'_> {
     }
 }
 
-/// Starts both servers; `None` if the first is an earlier zkfast that does not speak TLS, and the row needs it.
 fn start(
     row: &Row,
     setup: ServerSetup,
     products: &[Product; 2],
     directory: TempDir,
-) -> anyhow::Result<Option<Sides>> {
+) -> anyhow::Result<Sides> {
     let start = |product, name| match row.tls {
         true => secure::start(product, &directory.path().join(name)),
         false => Group::start(product, &directory.path().join(name), row.servers, ""),
     };
-    let (first, second) = (start(&products[0], "a"), start(&products[1], "b")?);
-    let first = match first {
-        Err(error) if row.tls && matches!(products[0], Product::Zkfast { .. }) => {
-            eprintln!("versus: {} is left out, for the earlier build speaks no TLS: {error:#}", row.id);
-            return Ok(None);
-        }
-        first => first?,
-    };
-    Ok(Some(Sides { groups: [first, second], setup, _directory: directory }))
+    let groups = [start(&products[0], "a")?, start(&products[1], "b")?];
+    Ok(Sides { groups, setup, _directory: directory })
 }
 
-/// Loads both sides alternately and returns the samples of each; `None` if the row is left out. `kept` has the servers of the row
-/// before, if they may serve this one.
+/// Loads both sides alternately. `kept` passes the servers from one row to the next, which reuses them if it
+/// has the same [`ServerSetup`].
 pub fn measure(
     row: &Row,
     products: &[Product; 2],
     directory: TempDir,
     lengths: Lengths,
     kept: &mut Option<Sides>,
-) -> anyhow::Result<Option<Compared<Sample>>> {
+) -> anyhow::Result<Compared<Sample>> {
     if let RowLoad::Replay(application) = row.load {
         *kept = None;
-        return measure_replay(application, row.servers, products, directory.path(), lengths).map(Some);
+        return measure_replay(application, row.servers, products, directory.path(), lengths);
     }
     let arguments = row.load.arguments()?;
-    let plan = settings_of(&arguments)?.plan;
+    let settings = settings_of(&arguments)?;
     let setup = ServerSetup {
         kind: row.kind,
         servers: row.servers,
         tls: row.tls,
-        keys: plan.keys.count,
-        value_kb: plan.values.most / 1000,
+        key_count: settings.plan.keys.count,
+        value_kb: settings.plan.values.most / 1000,
     };
     let mut sides = match kept.take().filter(|sides| sides.setup == setup) {
         Some(sides) => sides,
-        None => match start(row, setup, products, directory)? {
-            Some(sides) => sides,
-            None => return Ok(None),
-        },
+        None => start(row, setup, products, directory)?,
     };
     let compared = warm_and_measure(&mut sides.groups, &arguments, lengths, |group, pair| {
-        load(&arguments, group, pair, WARMUP.min(lengths.measure), lengths.measure)
+        load(&settings, group, pair, WARMUP.min(lengths.measure), lengths.measure)
     })?;
-    *kept = (!grows_tree(&plan.pace)).then_some(sides);
-    Ok(Some(compared))
+    *kept = (!grows_tree(&settings.plan.pace)).then_some(sides);
+    Ok(compared)
 }
 
 /// Warms both sides for loadgen's `arguments`. Then measures them alternately, each while the other is
@@ -427,6 +417,7 @@ fn lay_out(settings: &Settings, group: &Group) -> anyhow::Result<()> {
         .any(|operation| plan.pace.has(operation));
     let keys = Some((plan.keys.count, plan.values));
     if uses_keys && group.keys.replace(keys) == keys {
+        // An earlier load has created the same keys, so this one creates none.
         plan.keys.count = 0;
     }
     settings
@@ -441,29 +432,18 @@ pub fn remove_leftovers(settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One measurement with loadgen's `arguments`. In an open loop latencies count from when a request was due.
+/// One measurement. `pair` is its random seed. In an open loop, latencies count from when a request was due.
 pub fn load(
-    arguments: &str,
-    group: &Group,
-    pair: usize,
-    warmup: Duration,
-    measure: Duration,
-) -> anyhow::Result<Sample> {
-    run_load(settings_of(arguments)?, group, pair, warmup, measure)
-}
-
-/// As [`load`], with parsed arguments.
-pub fn run_load(
-    settings: Settings,
+    settings: &Settings,
     group: &Group,
     pair: usize,
     warmup: Duration,
     measure: Duration,
 ) -> anyhow::Result<Sample> {
     if let Product::Etcd { programs } = &group.product {
-        return etcd::load(programs, &settings, group, warmup, measure);
+        return etcd::load(programs, settings, group, warmup, measure);
     }
-    let settings = prepare(settings, group, pair, warmup, measure)?;
+    let settings = prepare(settings.clone(), group, pair, warmup, measure)?;
     let sample = run_prepared(&settings, group)?;
     remove_leftovers(&settings)?;
     Ok(sample)
@@ -502,7 +482,7 @@ pub fn run_prepared(settings: &Settings, group: &Group) -> anyhow::Result<Sample
     }
     let latency = if is_open { &report.total.response_ns } else { &report.total.service_ns };
     let cpu_us = report.server_cpu_ns_per_operation.unwrap_or(0.0) / 1e3;
-    let (before, after) = (warmed_up.cpu?, group.cpu()?);
+    let (before, after) = (warmed_up.cpu?, group.cpu_by_threads()?);
     let [pipeline, clients, all] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
     let writes = Operation::ALL.iter().filter(|operation| operation.is_write());
     let writes = writes.filter_map(|operation| report.operations.get(operation.name()));

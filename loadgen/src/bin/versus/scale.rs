@@ -23,9 +23,8 @@ use std::{
 /// After a restart, a server gets this time to free the memory that only its start needed.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
-/// The results of the row `znodes`.
 #[derive(Clone, Copy, Debug)]
-pub struct Nodes {
+pub struct ZnodesResult {
     /// Resident memory of the empty server, MB.
     pub empty_mb: f64,
     /// Loading them through one pipelined connection, seconds.
@@ -39,7 +38,7 @@ pub struct Nodes {
 }
 
 /// Loads `count` nodes of 24-byte paths and 100-byte values, then restarts the server.
-pub fn nodes(product: &Product, directory: &Path, count: u64) -> anyhow::Result<Nodes> {
+pub fn nodes(product: &Product, directory: &Path, count: u64) -> anyhow::Result<ZnodesResult> {
     let mut server = Group::start(product, directory, 1, "")?;
     let empty_mb = server.resident_mb()?;
     let keys = KeySpace { root: "/loadgen/keys".to_owned(), count, depth: 1 };
@@ -62,17 +61,15 @@ pub fn nodes(product: &Product, directory: &Path, count: u64) -> anyhow::Result<
     client.close();
     std::thread::sleep(SETTLE_TIME);
     let restarted_mb = server.resident_mb()?;
-    Ok(Nodes { empty_mb, load_s, loaded_mb, restart_s, restarted_mb })
+    Ok(ZnodesResult { empty_mb, load_s, loaded_mb, restart_s, restarted_mb })
 }
 
-/// The results of the row `sessions`.
 #[derive(Clone, Copy, Debug)]
-pub struct Sessions {
+pub struct SessionsResult {
     /// Resident memory at the start and at the end, MB.
     pub resident_mb: [f64; 2],
     /// Resident memory per idle session, KB.
     pub idle_kb: f64,
-    /// Sessions opened a second.
     pub connects_per_s: f64,
     /// From a set to the last event in milliseconds, if the sessions watch again only after the last event.
     pub events_alone: Spread,
@@ -80,14 +77,9 @@ pub struct Sessions {
     pub with_rereads: Spread,
 }
 
-/// Opens `count` sessions, measures their memory, and lets all of them watch one znode for some rounds. Then
+/// Opens `count` sessions, measures their memory, and lets all of them watch one znode for 15 rounds. Then
 /// repeats the rounds with sessions that watch again at once.
-pub fn sessions(
-    product: &Product,
-    directory: &Path,
-    count: usize,
-    rounds: usize,
-) -> anyhow::Result<Sessions> {
+pub fn sessions(product: &Product, directory: &Path, count: usize) -> anyhow::Result<SessionsResult> {
     let server = Group::start(product, directory, 1, "")?;
     let mut client = Client::connect(&server.hosts.list[0], 30_000)?;
     client.ensure_node("/watched")?;
@@ -96,7 +88,7 @@ pub fn sessions(
     let when_connected = Cell::new((Duration::ZERO, 0.0));
     let on_connected = || when_connected.set((began.elapsed(), server.resident_mb().unwrap_or(0.0)));
     let fan_out = |rereads, on_connected: &dyn Fn()| -> anyhow::Result<Spread> {
-        let (path, extent) = ("/watched".to_owned(), Extent::Rounds(rounds));
+        let (path, extent) = ("/watched".to_owned(), Extent::Rounds(15));
         let load = FanOut::new(path, Watched::Data, rereads, extent, on_connected, Arc::default());
         let hosts = Arc::new(server.hosts.clone());
         let load = Engine::new(Clock::start(), hosts, 40_000, Link::numbered(0..count), load)?.run()?;
@@ -108,7 +100,7 @@ pub fn sessions(
     let events_alone = fan_out(Rereads::AfterLastEvent, &on_connected)?;
     let with_rereads = fan_out(Rereads::AtOnce, &|| {})?;
     let (took, connected_mb) = when_connected.get();
-    Ok(Sessions {
+    Ok(SessionsResult {
         resident_mb: [before_mb, server.resident_mb()?],
         idle_kb: (connected_mb - before_mb) * 1e3 / count as f64,
         connects_per_s: count as f64 / took.as_secs_f64(),

@@ -24,7 +24,7 @@ pub fn start(product: &Product, directory: &Path) -> anyhow::Result<Group> {
     let (lines, hosts) = configure(directory, &ports[1..])?;
     let server = Server::start(product, &std::path::absolute(directory)?, ports[0], lines.concat())?;
     wait(&hosts)?;
-    Ok(Group::of(server, hosts))
+    Ok(Group::standalone(server, hosts))
 }
 
 /// Restarts a group with secure client ports. Its later loads send one TLS record for each message.

@@ -17,7 +17,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// The timeout of one handshake. A server that is loading its data accepts connections and never answers some
 /// of them.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long a server may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The Java heap of a standalone server, as in the published tables.
 const JAVA_HEAP: &str = "2g";
@@ -32,7 +31,6 @@ const DOWNLOADED_JAVA: &str = "target/tools/bin/java";
 /// A kind of server, with the files that it needs.
 #[derive(Clone, Debug)]
 pub enum Product {
-    /// Apache ZooKeeper.
     Apache {
         /// The directory of its jars, unless it is Debian's package `zookeeper`.
         jars: Option<PathBuf>,
@@ -133,7 +131,6 @@ fn has_zookeeper_jar(directory: &Path) -> bool {
         .any(|name| name.to_str().is_some_and(|name| name.starts_with("zookeeper") && name.ends_with(".jar")))
 }
 
-/// The directory, ports and settings of one server.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
     pub directory: PathBuf,
@@ -145,7 +142,6 @@ pub struct ServerConfig {
     pub lines: String,
 }
 
-/// A member of an ensemble.
 #[derive(Clone, Debug)]
 pub struct EnsembleMember {
     /// `myid`.
@@ -171,10 +167,8 @@ pub struct Server {
 impl Server {
     /// Starts a server on `directory` and waits until it opens sessions. `lines` are added to its `zoo.cfg`.
     pub fn start(product: &Product, directory: &Path, port: u16, lines: String) -> anyhow::Result<Self> {
-        let mut server = Self::spawn(
-            product,
-            ServerConfig { directory: directory.to_owned(), port, member: None, lines },
-        )?;
+        let config = ServerConfig { directory: directory.to_owned(), port, member: None, lines };
+        let mut server = Self::spawn(product, config)?;
         server.wait()?;
         Ok(server)
     }

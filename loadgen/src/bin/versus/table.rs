@@ -2,7 +2,7 @@
 
 use crate::{
     records,
-    rows::{Compared, Goal, Row, RowKind, RowLoad},
+    rows::{Compared, Row, RowKind, RowLoad},
 };
 use loadgen::{
     output::compare::median,
@@ -27,7 +27,7 @@ pub struct Sample {
     pub switches: f64,
     /// Cache flushes of the disk, per operation.
     pub flushes: f64,
-    /// Median latency, milliseconds.
+    /// The latencies, milliseconds.
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub p999_ms: f64,
@@ -38,7 +38,6 @@ pub struct Sample {
     pub resident_mb: [f64; 2],
 }
 
-/// Median, smallest and largest of some numbers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
     pub median: f64,
@@ -61,12 +60,10 @@ impl Spread {
     }
 }
 
-/// Heading of the load rows.
-pub const HEAD: &str = "\
+pub const LOAD_ROWS_HEADING: &str = "\
 | load (connections x in flight) | server | ops/s | CPU us/op | p50 ms | p99 ms | p99.9 ms | max ms | generator us/op | MB at start | MB at end |
 |---|---|---|---|---|---|---|---|---|---|---|";
 
-/// Whether a goal is reached, for a table.
 pub fn verdict(holds: bool) -> &'static str {
     if holds { "pass" } else { "**FAIL**" }
 }
@@ -123,15 +120,14 @@ pub fn show_row(title: &str, row: &Row, names: [&str; 2], compared: &Compared<Sa
         "| {title} | - warm-up | {} {}, {} {} |||||||||",
         names[0], warmups[0], names[1], warmups[1]
     );
-    let pairs: Vec<(Sample, Sample)> = samples[0].iter().copied().zip(samples[1].iter().copied()).collect();
-    let ratio =
-        |field: fn(&Sample) -> f64| Spread::of(pairs.iter().map(|(a, b)| field(a) / field(b).max(1e-9)));
-    let rate = Spread::of(pairs.iter().map(|(a, b)| b.rate / a.rate.max(1e-9)));
+    let pairs = || samples[0].iter().zip(&samples[1]);
+    let ratio = |field: fn(&Sample) -> f64| Spread::of(pairs().map(|(a, b)| field(a) / field(b).max(1e-9)));
+    let rate = Spread::of(pairs().map(|(a, b)| b.rate / a.rate.max(1e-9)));
     let (cpu, p99) = (ratio(|s| s.cpu_us), ratio(|s| s.p99_ms));
-    let Goal { rate: rate_goal, p99: p99_goal, cpu: cpu_goal } = row.goal;
     let mut meets_goals = true;
     let mut results = Vec::new();
-    let mut ratios = [("ops/s x", rate, rate_goal), ("p99 /", p99, p99_goal), ("CPU /", cpu, cpu_goal)];
+    let mut ratios =
+        [("ops/s x", rate, row.goal.rate), ("p99 /", p99, row.goal.p99), ("CPU /", cpu, row.goal.cpu)];
     match row.kind {
         RowKind::Limit => results.push(format!("{:.0} % of the limit", 100.0 * rate.median)),
         RowKind::Floor => results.push(format!("{:.2} times the floor's CPU time", 1.0 / cpu.median)),

@@ -2,7 +2,7 @@
 
 use crate::{
     group::Group,
-    rows::{Lengths, grows_tree, run_load, settings_of},
+    rows::{Lengths, grows_tree, load, settings_of},
     servers::Product,
     table::{Sample, Spread},
 };
@@ -33,14 +33,12 @@ const COMPILER_SHARE_MAX: f64 = 0.05;
 /// Requests in flight on each connection when a closed loop replaces an open one.
 const IN_FLIGHT: usize = 16;
 
-/// The measurements of one round.
 #[derive(Clone, Copy, Debug)]
 struct WarmupRound {
     rate: f64,
     compiler_share: f64,
 }
 
-/// How a warm-up ended.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum WarmupEnd {
     /// The rate was flat after this time.
@@ -60,8 +58,8 @@ impl fmt::Display for WarmupEnd {
 
 /// Warms one side, which must be running.
 pub fn warm(group: &Group, arguments: &str, lengths: Lengths) -> anyhow::Result<WarmupEnd> {
-    let settings = warmup_load(arguments)?;
-    warm_by(group, lengths, || run_load(settings.clone(), group, 0, RAMP, ROUND))
+    let settings = warmup_settings(arguments)?;
+    warm_by(group, lengths, || load(&settings, group, 0, RAMP, ROUND))
 }
 
 /// As [`warm`], with any load that takes about a [`ROUND`].
@@ -76,7 +74,7 @@ pub fn warm_by(
         lengths.warmup_min = Duration::ZERO;
     }
     let (began, mut rounds) = (Instant::now(), Vec::new());
-    let cpu = || group.cpu().map(|[.., all]| [group.compiler_cpu(), all]);
+    let cpu = || group.cpu().map(|all| [group.compiler_cpu(), all]);
     loop {
         let before = cpu()?;
         let rate = round()?.rate;
@@ -92,7 +90,7 @@ pub fn warm_by(
 /// The settings of a warm-up: those of the load, with two exceptions. An open loop is closed, because a fixed
 /// rate is flat on a cold server too. Creates get deletes, because otherwise the size of the measured tree
 /// would depend on the length of the warm-up.
-fn warmup_load(arguments: &str) -> anyhow::Result<Settings> {
+fn warmup_settings(arguments: &str) -> anyhow::Result<Settings> {
     let mut settings = settings_of(arguments)?;
     let pace = &mut Arc::make_mut(&mut settings.plan).pace;
     if let Pace::Open { streams, .. } = pace {
@@ -174,7 +172,8 @@ mod tests {
     #[test]
     fn every_warmup_is_a_closed_loop_that_does_not_grow_the_tree() {
         for row in ROWS.iter().filter(|row| !matches!(row.load, RowLoad::Replay(_))) {
-            let plan = row.load.arguments().and_then(|arguments| warmup_load(&arguments)).expect(row.id).plan;
+            let plan =
+                row.load.arguments().and_then(|arguments| warmup_settings(&arguments)).expect(row.id).plan;
             assert!(matches!(plan.pace, Pace::Closed { .. }) && !grows_tree(&plan.pace), "{}", row.id);
         }
     }
