@@ -18,7 +18,7 @@ use std::{
 };
 
 /// The prefix of each line of a pending configuration that is embedded as a comment.
-const NEXT: &str = "#next ";
+const PENDING_PREFIX: &str = "#next ";
 
 /// Where one server listens for its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -132,7 +132,7 @@ impl Ensemble {
             // Apache looks only at the start of these keys, so `groups.1` counts too.
             _ if kind.starts_with("group") => {
                 let group = id()?.0;
-                for text in split(value, ':') {
+                for text in java_split(value, ':') {
                     if self.groups.insert(parse_id(text)?, group).is_some() {
                         return Err(format!("server {text} is in several groups"));
                     }
@@ -154,12 +154,12 @@ impl Ensemble {
     /// a second configuration.
     pub fn to_comment(&self) -> String {
         let text = self.without_secure_ports().to_string();
-        text.lines().map(|line| format!("{NEXT}{line}")).collect::<Vec<_>>().join("\n")
+        text.lines().map(|line| format!("{PENDING_PREFIX}{line}")).collect::<Vec<_>>().join("\n")
     }
 
     /// The configuration that [`to_comment`](Self::to_comment) has put into `text`, if it is valid.
     pub fn from_comment(text: &str) -> Option<Self> {
-        let lines: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(NEXT)).collect();
+        let lines: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(PENDING_PREFIX)).collect();
         Self::parse(&lines.join("\n")).ok().filter(|ensemble| !ensemble.members.is_empty())
     }
 
@@ -256,7 +256,7 @@ impl Member {
         let client = Some(client.trim()).filter(|text| !text.is_empty()).map(client_address).transpose()?;
         let mut addresses = Vec::new();
         let mut observer = None;
-        for server in split(servers, '|') {
+        for server in java_split(servers, '|') {
             let parts = colon_parts(server.trim())?;
             let (host, quorum, election) = match parts.as_slice() {
                 [host, quorum, election] | [host, quorum, election, _] => (*host, *quorum, *election),
@@ -300,10 +300,7 @@ pub fn split_secure_port(value: &str) -> (&str, Option<&str>) {
     (&value[..at], Some(value[at..].trim_matches(';')).filter(|rest| !rest.is_empty()))
 }
 
-/// The TLS port in the value of a server line.
-///
-/// # Errors
-/// The third part is invalid.
+/// The TLS port in the value of a server line. Fails if that part of the line is invalid.
 pub fn secure_port(value: &str) -> Result<Option<HostPort>, String> {
     split_secure_port(value.trim()).1.map(|part| client_address(part.trim())).transpose()
 }
@@ -317,7 +314,7 @@ fn client_address(text: &str) -> Result<HostPort, String> {
 }
 
 /// Splits as Java's `String.split` does: separators at the end are dropped.
-fn split(text: &str, separator: char) -> Vec<&str> {
+fn java_split(text: &str, separator: char) -> Vec<&str> {
     match text.trim_end_matches(separator) {
         "" if !text.is_empty() => Vec::new(),
         rest => rest.split(separator).collect(),
@@ -340,11 +337,11 @@ fn parse_port(text: &str) -> Result<u16, String> {
 /// Splits at colons, a leading `[...]` being one part (`ConfigUtils.getHostAndPort`).
 fn colon_parts(text: &str) -> Result<Vec<&str>, String> {
     let Some(inner) = text.strip_prefix('[') else {
-        return Ok(split(text, ':'));
+        return Ok(java_split(text, ':'));
     };
     let (host, rest) = inner.split_once(']').ok_or_else(|| format!("'{text}' has '[' without ']'"))?;
     let rest = rest.strip_prefix(':').ok_or_else(|| format!("'{text}' has no port after ']'"))?;
-    Ok(std::iter::once(host).chain(split(rest, ':')).collect())
+    Ok(std::iter::once(host).chain(java_split(rest, ':')).collect())
 }
 
 /// A host, in brackets if it would be misread without them, as an IPv6 address would.
@@ -478,7 +475,7 @@ mod tests {
         assert_eq!(parsed.to_string(), text);
         let plain = text.replace(";[::1]:4", "").replace(";;0.0.0.0:4", "");
         assert_eq!(parsed.without_secure_ports().to_string(), plain);
-        assert_eq!(parsed.to_comment().replace(NEXT, ""), plain);
+        assert_eq!(parsed.to_comment().replace(PENDING_PREFIX, ""), plain);
         assert_eq!(lines("server.1=a:1:2;3;tls"), lines("server.1=a:1:2;3"));
     }
 

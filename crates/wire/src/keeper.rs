@@ -283,9 +283,7 @@ impl<'a> KeeperRequest<'a> {
             let mut parts = Vec::new();
             while let MultiHeader { kind, done: false, .. } = MultiHeader::decode(decoder)? {
                 if parts.len() == parts_max {
-                    let (offset, reason) =
-                        (bytes.len() - decoder.remaining(), Reason::Length(parts_max as i32 + 1));
-                    return Err(DecodeError { expected: FEWER_PARTS, offset, reason });
+                    return Err(decoder.error(FEWER_PARTS, Reason::Length(parts_max as i32 + 1)));
                 }
                 parts.push(KeeperOperation::decode(kind, decoder, is_allowed)?);
             }

@@ -171,9 +171,6 @@ pub fn proposal_head(zxid: Zxid, record_bytes: usize) -> [u8; HEAD_BYTES] {
 }
 
 /// As [`proposal_head`], for an INFORM.
-///
-/// # Panics
-/// If the record is 2 GiB or longer.
 pub fn inform_head(zxid: Zxid, record_bytes: usize) -> [u8; HEAD_BYTES] {
     head(kind::INFORM, zxid, record_bytes)
 }
@@ -236,6 +233,7 @@ fn put_with(kind: i32, zxid: Zxid, data: &[u8], out: &mut impl BufMut) {
     out.put_slice(&TAIL);
 }
 
+/// The zxid by which a packet names an epoch.
 const fn epoch_zxid(epoch: Epoch) -> Zxid {
     Zxid::new(epoch, 0)
 }
@@ -390,25 +388,14 @@ impl LearnerInfo {
     }
 
     /// Trailing fields are optional: ZooKeeper 3.3 sent nothing or 8 bytes, early 3.4 sent 12.
-    fn decode(observer: bool, zxid: Zxid, data: &[u8]) -> Result<Self, DecodeError> {
-        let mut decoder = Decoder::new(data);
-        let mut info = Self {
-            server: None,
-            protocol_version: 0,
-            config_version: 0,
+    fn decode(observer: bool, zxid: Zxid, data: &[u8]) -> Self {
+        Self {
+            server: data.get(..8).map(|mut field| ServerId(field.get_i64())),
+            protocol_version: data.get(8..12).map_or(0, |mut field| field.get_i32()),
+            config_version: data.get(12..20).map_or(0, |mut field| field.get_i64()),
             observer,
             accepted_epoch: zxid.epoch(),
-        };
-        if data.len() >= 8 {
-            info.server = Some(ServerId(decoder.i64("LearnerInfo.serverid")?));
         }
-        if data.len() >= 12 {
-            info.protocol_version = decoder.i32("LearnerInfo.protocolVersion")?;
-        }
-        if data.len() >= 20 {
-            info.config_version = decoder.i64("LearnerInfo.configVersion")?;
-        }
-        Ok(info)
     }
 }
 
@@ -416,9 +403,8 @@ impl LearnerInfo {
 /// left out.
 pub fn touches(data: &[u8]) -> impl Iterator<Item = (SessionId, i32)> + '_ {
     data.as_chunks::<12>().0.iter().map(|entry| {
-        let (session, timeout) = entry.split_at(8);
-        let session = i64::from_be_bytes(session.try_into().expect("eight bytes"));
-        (SessionId(session), i32::from_be_bytes(timeout.try_into().expect("four bytes")))
+        let mut entry = &entry[..];
+        (SessionId(entry.get_i64()), entry.get_i32())
     })
 }
 
@@ -434,6 +420,7 @@ struct Raw {
     zxid: Zxid,
     data: Option<Bytes>,
     identities: Vec<Id<'static>>,
+    /// The length of the encoded packet.
     taken_bytes: usize,
 }
 
@@ -541,7 +528,7 @@ impl Raw {
             kind::NEWLEADER => Packet::NewLeader { epoch: zxid.epoch(), config: self.data },
             kind @ (kind::FOLLOWERINFO | kind::OBSERVERINFO) => {
                 let data = self.data.unwrap_or_default();
-                Packet::LearnerInfo(LearnerInfo::decode(kind == kind::OBSERVERINFO, zxid, &data)?)
+                Packet::LearnerInfo(LearnerInfo::decode(kind == kind::OBSERVERINFO, zxid, &data))
             }
             kind::UPTODATE => Packet::UpToDate,
             kind::DIFF => Packet::Diff { zxid },

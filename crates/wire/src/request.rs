@@ -314,38 +314,7 @@ impl<'a> Request<'a> {
                 })
             }
             OpCode::SetWatches | OpCode::SetWatches2 => {
-                let relative_zxid = Zxid(decoder.i64("SetWatches.relativeZxid")?);
-                let mut is_cut = false;
-                let mut read_one_shot = |decoder: &mut Decoder<'a>, expected| -> Result<_, DecodeError> {
-                    let (paths, found_null) = one_shot_paths(decoder, expected)?;
-                    let paths = if is_cut { Vec::new() } else { paths };
-                    is_cut |= found_null;
-                    Ok(paths)
-                };
-                let data = read_one_shot(decoder, "SetWatches.dataWatches")?;
-                let exist = read_one_shot(decoder, "SetWatches.existWatches")?;
-                let child = read_one_shot(decoder, "SetWatches.childWatches")?;
-                let mut read_persistent = |decoder: &mut Decoder<'a>, expected| -> Result<_, DecodeError> {
-                    if op == OpCode::SetWatches {
-                        return Ok(Vec::new());
-                    }
-                    let paths = persistent_paths(decoder, expected)?;
-                    let kept = if is_cut { None } else { paths };
-                    is_cut |= kept.is_none();
-                    Ok(kept.unwrap_or_default())
-                };
-                let persistent = read_persistent(decoder, "SetWatches2.persistentWatches")?;
-                let persistent_recursive =
-                    read_persistent(decoder, "SetWatches2.persistentRecursiveWatches")?;
-                Self::SetWatches(SetWatchesRequest {
-                    relative_zxid,
-                    data,
-                    exist,
-                    child,
-                    persistent,
-                    persistent_recursive,
-                    is_cut,
-                })
+                Self::SetWatches(SetWatchesRequest::decode(op, decoder)?)
             }
             OpCode::Sasl => Self::Sasl(decoder.buffer("GetSASLRequest.token")?),
             OpCode::GetEphemerals => Self::GetEphemerals(decoder.string("GetEphemeralsRequest.prefixPath")?),
@@ -483,7 +452,36 @@ impl Request<'_> {
     }
 }
 
-impl SetWatchesRequest<'_> {
+impl<'a> SetWatchesRequest<'a> {
+    /// The lists after a null are still read, so that a malformed one is an error, but they stay empty.
+    fn decode(op: OpCode, decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
+        let mut request =
+            Self { relative_zxid: Zxid(decoder.i64("SetWatches.relativeZxid")?), ..Self::default() };
+        for (list, expected) in [
+            (&mut request.data, "SetWatches.dataWatches"),
+            (&mut request.exist, "SetWatches.existWatches"),
+            (&mut request.child, "SetWatches.childWatches"),
+        ] {
+            let (paths, found_null) = one_shot_paths(decoder, expected)?;
+            if !request.is_cut {
+                (*list, request.is_cut) = (paths, found_null);
+            }
+        }
+        if op == OpCode::SetWatches {
+            return Ok(request);
+        }
+        for (list, expected) in [
+            (&mut request.persistent, "SetWatches2.persistentWatches"),
+            (&mut request.persistent_recursive, "SetWatches2.persistentRecursiveWatches"),
+        ] {
+            match persistent_paths(decoder, expected)? {
+                Some(paths) if !request.is_cut => *list = paths,
+                _ => request.is_cut = true,
+            }
+        }
+        Ok(request)
+    }
+
     /// Whether only setWatches2 can carry this request; clients send setWatches otherwise (W21).
     fn has_persistent(&self) -> bool {
         !self.persistent.is_empty() || !self.persistent_recursive.is_empty()
@@ -560,8 +558,7 @@ impl<'a> SetDataRequest<'a> {
     #[inline(always)]
     pub fn decode(decoder: &mut Decoder<'a>) -> Result<Self, DecodeError> {
         Ok(Self {
-            // Java treats a null path here as an empty one (-8). In most other requests it is an exception
-            // (-5).
+            // Java treats a null path here as empty (-8). In most other requests it throws (-5).
             path: decoder.string("SetDataRequest.path")?.unwrap_or_default(),
             data: decoder.buffer("SetDataRequest.data")?,
             version: decoder.i32("SetDataRequest.version")?,

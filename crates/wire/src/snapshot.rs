@@ -8,20 +8,18 @@ use crate::jute::{DecodeError, Reason};
 
 /// Session id and timeout.
 const SESSION_BYTES: u64 = 12;
-/// The id of an ACL in the snapshot's ACL table.
-const LIST_ID_BYTES: u64 = 8;
-/// The permissions of an entry of an ACL.
+const ACL_ID_BYTES: u64 = 8;
 const PERMISSIONS_BYTES: u64 = 4;
 /// The size of the fields after the data of a node: the id of its ACL and its stat.
 const NODE_TAIL_BYTES: u64 = 8 + 60;
 
-/// The length or count that is read next. A snapshot has sessions, then ACLs (`Lists`) with their entries,
-/// then nodes until the path `/`.
+/// The length or count that is read next. A snapshot has sessions, then ACLs with their entries, then nodes
+/// until the path `/`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Field {
     #[default]
     Sessions,
-    Lists,
+    Acls,
     Entries,
     Scheme,
     Id,
@@ -40,10 +38,10 @@ pub struct SnapshotExtent {
     skip: u64,
     /// The bytes of the field's length or count that were read so far, and their value.
     length_bytes_read: u8,
-    value: u32,
-    lists_left: u32,
+    length: u32,
+    acls_left: u32,
     entries_left: u32,
-    /// Bytes of the snapshot so far.
+    /// The bytes that were scanned so far.
     offset: u64,
 }
 
@@ -78,12 +76,12 @@ impl SnapshotExtent {
                 self.field = if byte == b'/' { Field::End } else { Field::Data };
                 continue;
             }
-            self.value = (self.value << 8) | u32::from(byte);
+            self.length = (self.length << 8) | u32::from(byte);
             self.length_bytes_read += 1;
             if self.length_bytes_read == 4 {
-                let number = self.value as i32;
-                (self.length_bytes_read, self.value) = (0, 0);
-                self.take(number).map_err(|reason| self.error(at, reason))?;
+                let number = self.length as i32;
+                (self.length_bytes_read, self.length) = (0, 0);
+                self.handle_length(number).map_err(|reason| self.error(at, reason))?;
             }
         }
         self.offset += at as u64;
@@ -93,7 +91,7 @@ impl SnapshotExtent {
     fn error(&self, at: usize, reason: Reason) -> DecodeError {
         let expected = match self.field {
             Field::Sessions => "image.sessions",
-            Field::Lists => "image.acls",
+            Field::Acls => "image.acls",
             Field::Entries => "image.acls.list",
             Field::Scheme => "image.acls.scheme",
             Field::Id => "image.acls.id",
@@ -107,7 +105,7 @@ impl SnapshotExtent {
     }
 
     /// Handles a complete length or count, and chooses the next field.
-    fn take(&mut self, number: i32) -> Result<(), Reason> {
+    fn handle_length(&mut self, number: i32) -> Result<(), Reason> {
         // -1 is null, which counts as empty. A path must not be null.
         let length = match u32::try_from(number) {
             Ok(length) => length,
@@ -117,11 +115,11 @@ impl SnapshotExtent {
         match self.field {
             Field::Sessions => {
                 self.skip = SESSION_BYTES * u64::from(length);
-                self.field = Field::Lists;
+                self.field = Field::Acls;
             }
-            Field::Lists => {
-                self.lists_left = length;
-                self.next_list();
+            Field::Acls => {
+                self.acls_left = length;
+                self.next_acl();
             }
             Field::Entries => {
                 self.entries_left = length;
@@ -150,19 +148,19 @@ impl SnapshotExtent {
         Ok(())
     }
 
-    fn next_list(&mut self) {
-        if self.lists_left == 0 {
+    fn next_acl(&mut self) {
+        if self.acls_left == 0 {
             self.field = Field::Path;
         } else {
-            self.lists_left -= 1;
-            self.skip += LIST_ID_BYTES;
+            self.acls_left -= 1;
+            self.skip += ACL_ID_BYTES;
             self.field = Field::Entries;
         }
     }
 
     fn next_entry(&mut self) {
         if self.entries_left == 0 {
-            self.next_list();
+            self.next_acl();
         } else {
             self.skip += PERMISSIONS_BYTES;
             self.field = Field::Scheme;

@@ -334,7 +334,6 @@ impl<'a> Txn<'a> {
         self.encode_body(out);
     }
 
-    /// Writes the body alone.
     fn encode_body(&self, out: &mut Vec<u8>) {
         match self {
             Self::Create(create) => create.encode(out),

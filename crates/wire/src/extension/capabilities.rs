@@ -20,7 +20,7 @@ impl Capabilities {
     /// Either end: a zkfast server, which accepts PINGs during the handshake.
     pub const ZKFAST: Self = Self(1);
     /// Leader: it logs a transaction when a session moves to another server, and changes a learner's role on
-    /// the open link. A master passes its leader's flag on.
+    /// the open link. An observer master passes its leader's flag on.
     pub const RECORDS_MOVES: Self = Self(1 << 1);
     /// The leader's end of the link is a follower that relays for observers.
     pub const OBSERVER_MASTER: Self = Self(1 << 2);
@@ -32,7 +32,7 @@ impl Capabilities {
     pub const COMPARES_DIGESTS: Self = Self(1 << 5);
     /// Leader: it sends heartbeats to the learners that subscribe.
     pub const HEARTBEATS: Self = Self(1 << 6);
-    /// Leader: it takes ClickHouse Keeper's writes. A master passes its leader's flag on.
+    /// Leader: it takes ClickHouse Keeper's writes. An observer master passes its leader's flag on.
     pub const KEEPER_WRITES: Self = Self(1 << 7);
     /// Learner: it handles [`PeerExtension::SnapshotReceipt`] and [`PeerExtension::Braking`]. Leader: it
     /// slows its writes for a voter's snapshot.

@@ -16,22 +16,20 @@ const ACCEPTS_PROBES: &[u8] = b"#accepts-probes";
 /// The announcement is no part of the decoded notification, so no server can repeat another's, and `zab`
 /// cannot act on one.
 pub fn append_probe_announcement(notification: &Notification, out: &mut Vec<u8>) {
-    if end_of(notification) + ACCEPTS_PROBES.len() <= Notification::MESSAGE_BYTES_MAX {
+    if encoded_bytes(notification) + ACCEPTS_PROBES.len() <= Notification::MESSAGE_BYTES_MAX {
         out.extend_from_slice(ACCEPTS_PROBES);
     }
 }
 
 /// Whether `message`, from which `notification` was decoded, has the announcement.
 pub fn has_probe_announcement(message: &[u8], notification: &Notification) -> bool {
-    message.get(end_of(notification)..).is_some_and(|rest| rest.starts_with(ACCEPTS_PROBES))
+    message.get(encoded_bytes(notification)..).is_some_and(|rest| rest.starts_with(ACCEPTS_PROBES))
 }
 
-/// The encoded length of a notification.
-fn end_of(notification: &Notification) -> usize {
+fn encoded_bytes(notification: &Notification) -> usize {
     Notification::HEAD_BYTES + notification.config.as_ref().map_or(0, |config| config.len())
 }
 
-/// The prefix of each former line.
 const FORMER_PREFIX: &str = "#former ";
 
 /// The comments that carry the sender's former `server` lines during a rolling change.

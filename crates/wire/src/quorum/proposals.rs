@@ -113,10 +113,10 @@ impl Proposals {
     /// The records in order.
     #[inline]
     pub fn records(&self) -> impl Iterator<Item = (Zxid, &[u8])> {
-        let mut at = (self.first_bytes, &self.bytes[..]);
+        let (mut length, mut rest) = (self.first_bytes, &self.bytes[..]);
         (0..self.count).map(move |index| {
-            let record = &at.1[..at.0 as usize];
-            at = next_record(at.1, record.len()).unwrap_or_default();
+            let record = &rest[..length as usize];
+            (length, rest) = next_record(rest, record.len()).unwrap_or_default();
             (Zxid(self.first.0 + i64::from(index)), record)
         })
     }
