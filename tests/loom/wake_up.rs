@@ -6,7 +6,7 @@ use crate::{
     Change, ChangeKind,
     lanes::{BellEnd, LaneReceiver, LaneSender, lane, mute_doorbell},
     race,
-    watch::{Interest, InterestBooks, Reach, recursive_hash},
+    watch::{Interest, InterestCounts, Reach, recursive_hash},
     weakening::check_orderings,
 };
 
@@ -137,7 +137,7 @@ const CORE: u32 = 1;
 /// A core sets a watch and goes to sleep, while the pipeline delivers a change of `/a/b`.
 fn watcher_is_woken(reach: Reach, watched: &'static str, kind: ChangeKind) {
     race(
-        || (Wiring::new(), InterestBooks::new(Interest::new())),
+        || (Wiring::new(), InterestCounts::new(Interest::new())),
         move |(wiring, books)| {
             wiring.push();
             let change = Change { path: "/a/b".to_owned(), kind };
@@ -158,9 +158,9 @@ fn cores_keep_each_others_bits(reach: Reach) {
     let hash = recursive_hash("/a");
     race(
         move || {
-            let leaving = InterestBooks::new(Interest::new());
+            let leaving = InterestCounts::new(Interest::new());
             leaving.set(reach, hash, 0);
-            (InterestBooks::new(leaving.interest.clone()), leaving)
+            (InterestCounts::new(leaving.interest.clone()), leaving)
         },
         move |(coming, _)| coming.set(reach, hash, CORE),
         move |(_, leaving)| leaving.clear(reach, hash, 0),

@@ -53,8 +53,9 @@ pub struct Compacted {
 pub(crate) struct Cursor {
     shard: usize,
     entry: usize,
-    /// The originals that may not be freed yet: their bytes, and the epoch of the last move.
-    waiting: (usize, u64),
+    /// The size of the originals that are not freed yet.
+    waiting_bytes: usize,
+    last_move_epoch: u64,
     /// [`Znodes::defragment`] has visited all znodes, and waits until the last originals are freed.
     is_ending: bool,
     /// This pass also moves every ACL.
@@ -66,7 +67,8 @@ pub(crate) struct Cursor {
 impl Znodes {
     /// Begins a pass of [`defragment`](Self::defragment), if that can free at least `bytes_min` bytes.
     pub fn begin_defragment(&mut self, bytes_min: u64) -> bool {
-        self.cursor = Cursor { waiting: self.cursor.waiting, ..Cursor::default() };
+        let Cursor { waiting_bytes, last_move_epoch, .. } = self.cursor;
+        self.cursor = Cursor { waiting_bytes, last_move_epoch, ..Cursor::default() };
         let is_worthwhile = self.heap().begin_drain() as u64 >= bytes_min;
         if !is_worthwhile {
             self.heap().end_drain();
@@ -97,7 +99,7 @@ impl Znodes {
             done = self.continue_pass(steps_max, |heap, address| heap.is_draining(address), moved);
             self.cursor.is_ending = done.is_pass_over;
         }
-        done.is_pass_over = self.cursor.is_ending && self.retirement.has_freed(self.cursor.waiting.1);
+        done.is_pass_over = self.cursor.is_ending && self.retirement.has_freed(self.cursor.last_move_epoch);
         if done.is_pass_over {
             self.cursor.is_ending = false;
             self.heap().end_drain();
@@ -125,11 +127,11 @@ impl Znodes {
     ) -> Compacted {
         self.sort_new_children();
         let mut done = Compacted::default();
-        if self.retirement.has_freed(self.cursor.waiting.1) {
-            self.cursor.waiting.0 = 0;
+        if self.retirement.has_freed(self.cursor.last_move_epoch) {
+            self.cursor.waiting_bytes = 0;
         }
         while done.steps + done.bytes / BYTES_PER_STEP < steps_max
-            && self.cursor.waiting.0 + done.bytes < WAITING_BYTES_MAX
+            && self.cursor.waiting_bytes + done.bytes < WAITING_BYTES_MAX
             && !done.is_pass_over
         {
             done.steps += 1;
@@ -161,7 +163,8 @@ impl Znodes {
             }
         }
         if done.bytes > 0 {
-            self.cursor.waiting = (self.cursor.waiting.0 + done.bytes, self.shared.current_epoch());
+            self.cursor.waiting_bytes += done.bytes;
+            self.cursor.last_move_epoch = self.shared.current_epoch();
         }
         Compacted { steps: done.steps + done.bytes / BYTES_PER_STEP, ..done }
     }

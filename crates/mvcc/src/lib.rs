@@ -62,7 +62,7 @@ use std::{
     },
 };
 use table::{Fill, Table};
-use version::{ALL_VIEWS, Changed, Version};
+use version::{ALL_VIEWS, MutableStat, Version};
 use zkfast_wire::{StatPersisted, Zxid};
 
 const ROOT: &str = "/";
@@ -98,11 +98,9 @@ impl Shared {
         self.epoch.load(Ordering::Relaxed)
     }
 
-    /// Removes a slot from the table.
-    ///
     /// # Safety
     /// Called by the writer, with its `fill`; the slot is in the table.
-    unsafe fn unindex(&self, fill: &mut [Fill], slot: NonNull<Slot>) {
+    unsafe fn remove_from_table(&self, fill: &mut [Fill], slot: NonNull<Slot>) {
         // SAFETY: guaranteed by the caller.
         unsafe { self.table.remove(fill, self.hash(Slot::path(slot.as_ptr()).as_bytes()), slot) };
     }
@@ -122,7 +120,7 @@ impl Shared {
 
 /// The stat fields that the creation or deletion of a child changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Children {
+pub struct ChildCounters {
     /// Raw cversion (T6).
     pub cversion: i32,
     /// Transaction of the last creation or deletion (T13).
@@ -135,6 +133,7 @@ pub struct Znodes {
     /// The writer's counters for each shard of the table.
     fill: Vec<Fill>,
     retirement: Retirement,
+    /// The zxid of the last [`finish`](Self::finish), up to which readers may advance.
     newest: Zxid,
     last_change: Zxid,
     count: usize,
@@ -177,11 +176,11 @@ impl Znodes {
     fn add_root(&mut self, stat: &StatPersisted, acl: NodeAcl, data: Option<&[u8]>) {
         self.shared.long_values.note(data, || self.key(ROOT).hash);
         let heap = self.heap();
-        let head = Version::allocate(heap, ALL_VIEWS, acl, Changed::of(stat), data);
+        let head = Version::allocate(heap, ALL_VIEWS, acl, MutableStat::of(stat), data);
         let root =
             Slot::allocate(heap, ROOT, std::ptr::null_mut(), Creation::loaded(stat, Owner::Nobody), head);
         self.shared.root.store(root.as_ptr(), Ordering::Release);
-        self.index(self.key(ROOT).hash, root);
+        self.add_to_table(self.key(ROOT).hash, root);
     }
 
     #[inline(always)]
@@ -224,7 +223,7 @@ impl Znodes {
 
     /// An active reader at the newest state. A pinned reader stays at that view. `core` identifies the reader
     /// for [`evict`](Self::evict).
-    pub fn reading(&mut self, is_pinned: bool, core: Option<u16>) -> ZnodeReader {
+    pub fn new_reader(&mut self, is_pinned: bool, core: Option<u16>) -> ZnodeReader {
         self.sort_new_children();
         let cell = self.retirement.readers.register(self.newest.0, &self.shared.epoch, is_pinned, core);
         ZnodeReader::new(self.shared.clone(), cell, self.newest)
@@ -271,7 +270,7 @@ impl Znodes {
         self.sort_new_children();
         self.newest = zxid;
         self.shared.newest.0.store(zxid.0, Ordering::Release);
-        self.retirement.step(zxid.0, &self.shared, &mut self.fill);
+        self.retirement.after_transaction(zxid.0, &self.shared, &mut self.fill);
     }
 
     /// Collects garbage in at most `limit` short steps, and returns their number.
@@ -302,7 +301,7 @@ impl Znodes {
         }
     }
 
-    fn index(&mut self, hash: u64, slot: NonNull<Slot>) {
+    fn add_to_table(&mut self, hash: u64, slot: NonNull<Slot>) {
         // SAFETY: this is the writer, with its own `fill`.
         let old = unsafe { self.shared.table.insert(&mut self.retirement.heap, &mut self.fill, hash, slot) };
         if let Some(run) = old {
@@ -353,7 +352,7 @@ impl<'a> NodeMut<'a> {
 
     /// Another node of the newest state.
     #[inline]
-    pub fn other(&self, key: Key<'_>) -> Option<NodeRef<'_>> {
+    pub fn find_node(&self, key: Key<'_>) -> Option<NodeRef<'_>> {
         self.znodes.node(key)
     }
 
@@ -369,8 +368,8 @@ impl<'a> NodeMut<'a> {
         self.znodes.begin_change(zxid);
         let head = self.slot().head();
         // SAFETY: the head of a chain is valid.
-        let (acl, aversion) = unsafe { (Version::node_acl(head), Version::changed(head).aversion) };
-        let changed = Changed { mzxid: zxid.0, mtime_ms, version, aversion };
+        let (acl, aversion) = unsafe { (Version::node_acl(head), Version::mutable_stat(head).aversion) };
+        let changed = MutableStat { mzxid: zxid.0, mtime_ms, version, aversion };
         self.push_version(zxid, acl, changed, data);
     }
 
@@ -379,7 +378,7 @@ impl<'a> NodeMut<'a> {
         self.znodes.begin_change(zxid);
         let head = self.slot().head();
         // SAFETY: the head of a chain is valid.
-        let (acl, changed) = unsafe { (Version::node_acl(head), Version::changed(head)) };
+        let (acl, changed) = unsafe { (Version::node_acl(head), Version::mutable_stat(head)) };
         self.push_version(zxid, acl, changed, Some(data));
     }
 
@@ -389,8 +388,8 @@ impl<'a> NodeMut<'a> {
         self.znodes.begin_change(appears);
         let head = self.slot().head();
         // SAFETY: the head of a chain is valid.
-        let (acl, aversion) = unsafe { (Version::node_acl(head), Version::changed(head).aversion) };
-        let changed = Changed { mzxid: mzxid.0, mtime_ms, version: -1, aversion };
+        let (acl, aversion) = unsafe { (Version::node_acl(head), Version::mutable_stat(head).aversion) };
+        let changed = MutableStat { mzxid: mzxid.0, mtime_ms, version: -1, aversion };
         self.push_version(appears, acl, changed, Some(data));
     }
 
@@ -401,8 +400,8 @@ impl<'a> NodeMut<'a> {
         self.znodes.acl_bytes.add(acl.as_deref());
         let head = self.slot().head();
         // SAFETY: the head of a chain is valid, and stays so until the new one is in front of it.
-        let (changed, data) = unsafe { (Version::changed(head), Version::data(head)) };
-        self.push_version(zxid, acl, Changed { aversion, ..changed }, data);
+        let (changed, data) = unsafe { (Version::mutable_stat(head), Version::data(head)) };
+        self.push_version(zxid, acl, MutableStat { aversion, ..changed }, data);
     }
 
     #[inline]
@@ -412,7 +411,7 @@ impl<'a> NodeMut<'a> {
     }
 
     #[inline(always)]
-    fn push_version(&mut self, zxid: Zxid, acl: NodeAcl, changed: Changed, data: Option<&[u8]>) {
+    fn push_version(&mut self, zxid: Zxid, acl: NodeAcl, changed: MutableStat, data: Option<&[u8]>) {
         self.znodes.shared.long_values.note(data, || self.znodes.key(self.node().path()).hash);
         let version = Version::allocate(self.znodes.heap(), zxid.0, acl, changed, data);
         let older = self.slot().push_version(version);
@@ -420,23 +419,23 @@ impl<'a> NodeMut<'a> {
     }
 
     /// Replaces cversion and pzxid, from `zxid` on.
-    pub fn set_children(&mut self, zxid: Zxid, children: Children) {
+    pub fn set_counters(&mut self, zxid: Zxid, counters: ChildCounters) {
         self.znodes.begin_change(zxid);
         let count = self.node().num_children();
-        self.push_child_stat(self.slot, zxid.0, children, count);
+        self.push_child_stat(self.slot, zxid.0, counters, count);
     }
 
-    fn push_child_stat(&mut self, slot: NonNull<Slot>, zxid: i64, children: Children, count: i32) {
+    fn push_child_stat(&mut self, slot: NonNull<Slot>, zxid: i64, counters: ChildCounters, count: i32) {
         // SAFETY: the slot is this node's or its parent's: linked, so valid. No view is above the newest state.
-        if zxid > self.znodes.newest.0 && unsafe { slot.as_ref().amend_child_stat(zxid, children, count) } {
+        if zxid > self.znodes.newest.0 && unsafe { slot.as_ref().amend_child_stat(zxid, counters, count) } {
             return;
         }
         let child_stat = ChildStat {
             zxid,
             older: AtomicPtr::default(),
-            cversion: children.cversion,
+            cversion: counters.cversion,
             children: count,
-            pzxid: children.pzxid.0,
+            pzxid: counters.pzxid.0,
         };
         // SAFETY: the slot is this node's or its parent's: linked, so valid.
         let (older, child_stat) = unsafe { slot.as_ref() }.push_child_stat(self.znodes.heap(), child_stat);
@@ -446,7 +445,12 @@ impl<'a> NodeMut<'a> {
     }
 
     /// Creates a child, from `new_node.czxid` on, and gives this node new counters. The child must not exist.
-    pub fn create_child(&mut self, key: Key<'_>, new_node: NewNode<'_>, children: Children) -> NodeRef<'_> {
+    pub fn create_child(
+        &mut self,
+        key: Key<'_>,
+        new_node: NewNode<'_>,
+        counters: ChildCounters,
+    ) -> NodeRef<'_> {
         self.znodes.begin_change(new_node.czxid);
         let zxid = new_node.czxid;
         self.znodes.retirement.note_allocated(key.path.len() + new_node.data.map_or(0, <[u8]>::len));
@@ -454,11 +458,11 @@ impl<'a> NodeMut<'a> {
         let NewNode { czxid, ctime_ms, owner, acl, data } = new_node;
         self.znodes.shared.long_values.note(data, || key.hash);
         let heap = self.znodes.heap();
-        let head = Version::allocate(heap, zxid.0, acl, Changed::initial(czxid, ctime_ms), data);
+        let head = Version::allocate(heap, zxid.0, acl, MutableStat::initial(czxid, ctime_ms), data);
         let creation = Creation { czxid, ctime_ms, owner, is_loaded: false };
         let child = Slot::allocate(heap, key.path, self.slot.as_ptr(), creation, head);
         let count = self.node().num_children() + 1;
-        self.push_child_stat(self.slot, zxid.0, children, count);
+        self.push_child_stat(self.slot, zxid.0, counters, count);
         self.link(key.hash, child);
         // SAFETY: just linked.
         unsafe { NodeRef::new(child, NEWEST) }
@@ -478,7 +482,7 @@ impl<'a> NodeMut<'a> {
         self.znodes.acl_bytes.add(acl.as_deref());
         self.znodes.shared.long_values.note(data, || key.hash);
         let heap = self.znodes.heap();
-        let head = Version::allocate(heap, ALL_VIEWS, acl, Changed::of(stat), data);
+        let head = Version::allocate(heap, ALL_VIEWS, acl, MutableStat::of(stat), data);
         let child = Slot::allocate(heap, key.path, self.slot.as_ptr(), Creation::loaded(stat, owner), head);
         self.link(key.hash, child);
         let mut child = NodeMut { znodes: self.znodes, slot: child };
@@ -493,7 +497,7 @@ impl<'a> NodeMut<'a> {
         assert!(slot.visible_from() == ALL_VIEWS, "the parent of a loaded node is loaded too");
         let child_stat = slot.child_stat_head();
         if child_stat.is_null() {
-            let counters = Children { cversion: 0, pzxid: slot.czxid() };
+            let counters = ChildCounters { cversion: 0, pzxid: slot.czxid() };
             self.push_child_stat(self.slot, ALL_VIEWS, counters, 1);
         } else {
             // SAFETY: there is no reader, so only the writer can reach the record.
@@ -505,7 +509,7 @@ impl<'a> NodeMut<'a> {
     fn load_counters(&mut self, stat: &StatPersisted) {
         let slot = self.slot();
         if stat.cversion != 0 || stat.pzxid != slot.czxid() {
-            let counters = Children { cversion: stat.cversion, pzxid: stat.pzxid };
+            let counters = ChildCounters { cversion: stat.cversion, pzxid: stat.pzxid };
             self.push_child_stat(self.slot, ALL_VIEWS, counters, 0);
         }
     }
@@ -538,18 +542,18 @@ impl<'a> NodeMut<'a> {
                 self.znodes.note_appended(self.slot, previous, child.as_ptr());
             }
         }
-        self.znodes.index(hash, child);
+        self.znodes.add_to_table(hash, child);
     }
 
     /// Deletes the node, from `zxid` on, and gives its parent a new pzxid. It has no children and is not the root.
-    pub fn delete(mut self, zxid: Zxid, parent_children: Children) {
+    pub fn delete(mut self, zxid: Zxid, parent_counters: ChildCounters) {
         self.znodes.begin_change(zxid);
         assert!(self.node().num_children() == 0, "only a node without children is deleted");
         let parent = NonNull::new(self.slot().parent()).expect("the root is never deleted");
         assert!(!self.slot().is_deleted());
         // SAFETY: a parent is valid while its child is linked.
         let count = unsafe { NodeRef::new(parent, NEWEST) }.num_children() - 1;
-        self.push_child_stat(parent, zxid.0, parent_children, count);
+        self.push_child_stat(parent, zxid.0, parent_counters, count);
         self.uncount_acl();
         self.slot().mark_deleted(zxid);
         self.znodes.count -= 1;
@@ -558,7 +562,7 @@ impl<'a> NodeMut<'a> {
             // No view sees the node, so remove it now. A multi may create and delete one path 15,000 times,
             // and each lookup would otherwise probe all those slots.
             // SAFETY: this is the writer, and the slot is in the table.
-            unsafe { self.znodes.shared.unindex(&mut self.znodes.fill, self.slot) };
+            unsafe { self.znodes.shared.remove_from_table(&mut self.znodes.fill, self.slot) };
         }
         self.znodes.retirement.retire_slot(self.slot, is_in_table);
     }

@@ -4,7 +4,7 @@
 //! ([`crate::protocol`]).
 
 use crate::{
-    AclList, Children, Owner, ROOT,
+    AclList, ChildCounters, Owner, ROOT,
     records::{self, ChildStat, Slot},
     version::Version,
 };
@@ -132,14 +132,14 @@ impl<'a> NodeRef<'a> {
     #[inline]
     pub fn version(&self) -> i32 {
         // SAFETY: guaranteed by the caller of `new`.
-        unsafe { Version::changed(self.version) }.version
+        unsafe { Version::mutable_stat(self.version) }.version
     }
 
     /// The ACL version.
     #[inline]
     pub fn aversion(&self) -> i32 {
         // SAFETY: guaranteed by the caller of `new`.
-        unsafe { Version::changed(self.version) }.aversion
+        unsafe { Version::mutable_stat(self.version) }.aversion
     }
 
     /// Whether the node is persistent, ephemeral, a container or a TTL node.
@@ -163,11 +163,13 @@ impl<'a> NodeRef<'a> {
 
     /// Raw cversion and pzxid.
     #[inline]
-    pub fn children_state(&self) -> Children {
+    pub fn child_counters(&self) -> ChildCounters {
         // SAFETY: guaranteed by the caller of `new`.
         match unsafe { self.child_stat().as_ref() } {
-            Some(child_stat) => Children { cversion: child_stat.cversion, pzxid: Zxid(child_stat.pzxid) },
-            None => Children { cversion: 0, pzxid: self.slot().czxid() },
+            Some(child_stat) => {
+                ChildCounters { cversion: child_stat.cversion, pzxid: Zxid(child_stat.pzxid) }
+            }
+            None => ChildCounters { cversion: 0, pzxid: self.slot().czxid() },
         }
     }
 

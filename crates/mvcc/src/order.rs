@@ -24,7 +24,7 @@ impl Znodes {
     ) {
         // SAFETY: a linked slot is valid.
         unsafe {
-            if (*previous).czxid() < (*child).czxid() || Slot::order(previous) <= Slot::order(child) {
+            if (*previous).czxid() < (*child).czxid() || Slot::sort_key(previous) <= Slot::sort_key(child) {
                 return;
             }
             // Loaded children are added only while there is no reader.

@@ -30,7 +30,7 @@ pub(crate) fn prefetch_header(version: *const Version) {
 
 /// Fills `buffer` with the next items, and returns the filled part.
 #[inline(always)]
-fn gather<T>(buffer: &mut [T], mut items: impl Iterator<Item = T>) -> &[T] {
+fn fill_buffer<T>(buffer: &mut [T], mut items: impl Iterator<Item = T>) -> &[T] {
     let mut count = 0;
     while count < buffer.len()
         && let Some(item) = items.next()
@@ -55,7 +55,7 @@ pub(crate) enum Wanted {
 #[inline(always)]
 unsafe fn prefetch_nodes(slots: impl Iterator<Item = *mut Slot>, wanted: Wanted) {
     let mut buffer = [ptr::null_mut(); PREFETCH_MAX];
-    let slots = gather(&mut buffer, slots);
+    let slots = fill_buffer(&mut buffer, slots);
     slots.iter().for_each(|slot| prefetch_record(*slot));
     for slot in slots {
         // SAFETY: guaranteed by the caller.
@@ -91,7 +91,7 @@ impl Znodes {
     /// Prefetches up to 32 nodes by their bookmarks. Without a valid bookmark, prefetches only the table
     /// entry.
     #[inline(never)]
-    pub fn prefetch_marked(&self, nodes: impl Iterator<Item = (u64, Option<Bookmark>)>) {
+    pub fn prefetch_bookmarked(&self, nodes: impl Iterator<Item = (u64, Option<Bookmark>)>) {
         let slots = nodes.filter_map(|(hash, bookmark)| {
             let slot = bookmark.and_then(|bookmark| bookmark.slot(&self.fill));
             if slot.is_none() {
@@ -117,7 +117,7 @@ impl NodeRef<'_> {
         // SAFETY: what a reader reaches between two quiescent points is valid until the second.
         let slots = std::iter::successors(Some(self.slot()), |slot| unsafe { slot.next().as_ref() });
         let mut buffer = [ptr::null_mut(); PREFETCH_MAX / 2];
-        let heads = gather(&mut buffer, slots.skip(1).map(Slot::head));
+        let heads = fill_buffer(&mut buffer, slots.skip(1).map(Slot::head));
         heads.iter().for_each(|head| prefetch_header(*head));
         for &head in heads {
             // SAFETY: the head of a slot that this reader has reached is valid too.
@@ -143,7 +143,7 @@ impl Shared {
     #[inline]
     pub(crate) unsafe fn prefetch(&self, mut hashes: impl Iterator<Item = u64>, wanted: Wanted) {
         let mut buffer = [0; PREFETCH_MAX];
-        while let group @ [_, ..] = gather(&mut buffer, hashes.by_ref()) {
+        while let group @ [_, ..] = fill_buffer(&mut buffer, hashes.by_ref()) {
             group.iter().for_each(|hash| self.table.prefetch_entry(*hash));
             // SAFETY: guaranteed by the caller. A slot is freed only after it left the table and every reader
             // then passed a quiescent point.

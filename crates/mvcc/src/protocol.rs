@@ -219,6 +219,8 @@ impl ReaderList {
         let current = epoch.load(Ordering::Relaxed);
         self.epoch_floor =
             self.cells.iter().filter_map(|cell| cell.active_epoch()).min().unwrap_or(current + 1);
+        // Unlinked records are freed only below the floor, so the epoch must advance once all active readers
+        // have reached it. Without an active reader it always advances.
         if self.epoch_floor > current || has_unlinked && self.epoch_floor == current {
             // Release: a reader that sees the new epoch also sees all unlinking before it.
             epoch.store(current + 1, Ordering::Release);

@@ -22,7 +22,7 @@ pub struct ZnodeReader {
     /// An older view that stays readable.
     held: Zxid,
     /// The newest published zxid that this reader has loaded. It saves reading the writer's cache line.
-    complete: Zxid,
+    newest_seen: Zxid,
     /// False while the reader is idle or evicted.
     is_active: bool,
     /// Only one thread uses a reader at a time.
@@ -31,7 +31,7 @@ pub struct ZnodeReader {
 
 impl ZnodeReader {
     pub(crate) fn new(shared: Arc<Shared>, cell: Arc<ReaderCell>, view: Zxid) -> Self {
-        Self { shared, cell, view, held: NOT_HELD, complete: view, is_active: true, not_sync: PhantomData }
+        Self { shared, cell, view, held: NOT_HELD, newest_seen: view, is_active: true, not_sync: PhantomData }
     }
 
     /// The view.
@@ -46,9 +46,9 @@ impl ZnodeReader {
         assert!(view >= self.view, "a view never goes back");
         assert!(!self.cell.is_pinned || view == self.view, "a pinned view cannot move");
         // A reader ahead of the writer could hold a version that the writer is just superseding and about to free.
-        if view > self.complete {
-            self.complete = Zxid(self.shared.newest.0.load(Ordering::Acquire));
-            assert!(view <= self.complete, "a view is not ahead of the tree");
+        if view > self.newest_seen {
+            self.newest_seen = Zxid(self.shared.newest.0.load(Ordering::Acquire));
+            assert!(view <= self.newest_seen, "a view is not ahead of the tree");
         }
         self.view = view;
     }

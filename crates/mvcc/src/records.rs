@@ -89,6 +89,7 @@ impl Creation {
 
 /// The stat fields that the creation or deletion of a child changes.
 pub(crate) struct ChildStat {
+    /// The first view that sees it.
     pub(crate) zxid: i64,
     pub(crate) older: AtomicPtr<ChildStat>,
     pub(crate) cversion: i32,
@@ -115,7 +116,6 @@ impl Chained for ChildStat {
 }
 
 impl ChildStat {
-    /// Moves the child stat into the heap.
     #[inline]
     pub(crate) fn allocate(self, heap: &mut Heap) -> NonNull<Self> {
         let block = heap.allocate(size_of::<Self>()).cast();
@@ -244,7 +244,7 @@ impl Slot {
         let head = self.head();
         // SAFETY: the head of a chain is valid, and the copy is not shared before the last store.
         unsafe {
-            let changed = Version::changed(head);
+            let changed = Version::mutable_stat(head);
             let copy = Version::allocate(heap, (*head).zxid(), acl, changed, Version::data(head));
             copy.as_ref().older().store((*head).older().load(Ordering::Relaxed), Ordering::Relaxed);
             self.head.store(copy.as_ptr(), Ordering::Release);
@@ -293,8 +293,6 @@ impl Slot {
         }
     }
 
-    /// The full path.
-    ///
     /// # Safety
     /// `slot` came from [`Slot::allocate`] and is not freed during `'a`.
     #[inline]
@@ -330,8 +328,6 @@ impl Slot {
         Zxid(self.czxid)
     }
 
-    /// The owner in the stored form.
-    ///
     /// # Safety
     /// `slot` came from [`Slot::allocate`] and is not freed.
     #[inline]
@@ -346,8 +342,6 @@ impl Slot {
         }
     }
 
-    /// Whether the node is persistent, ephemeral, a container or a TTL node.
-    ///
     /// # Safety
     /// `slot` came from [`Slot::allocate`] and is not freed.
     #[inline(always)]
@@ -427,8 +421,7 @@ impl Slot {
         older
     }
 
-    /// Puts `child_stat` at the head of the chain. Returns the previous head, which may be null, and the new
-    /// one.
+    /// Puts `child_stat` at the head of the chain. Returns the old head, which may be null, and the new one.
     pub(crate) fn push_child_stat(
         &self,
         heap: &mut Heap,
@@ -506,7 +499,7 @@ impl Slot {
     /// # Safety
     /// As for [`Slot::path`].
     #[inline]
-    pub(crate) unsafe fn order<'a>(slot: *const Self) -> (i64, &'a str) {
+    pub(crate) unsafe fn sort_key<'a>(slot: *const Self) -> (i64, &'a str) {
         // SAFETY: guaranteed by the caller.
         unsafe { ((*slot).czxid, Self::path(slot)) }
     }
@@ -580,14 +573,19 @@ impl Slot {
     /// # Safety
     /// The caller is the writer, and every view is below `zxid`.
     #[inline]
-    pub(crate) unsafe fn amend_child_stat(&self, zxid: i64, children: super::Children, count: i32) -> bool {
+    pub(crate) unsafe fn amend_child_stat(
+        &self,
+        zxid: i64,
+        counters: super::ChildCounters,
+        count: i32,
+    ) -> bool {
         let head = self.child_stat_head();
         // SAFETY: the head is valid. Readers only pass it, by its `zxid` and `older`, which stay as they are.
         unsafe {
             let is_amended = !head.is_null() && (*head).zxid == zxid;
             if is_amended {
                 ((*head).cversion, (*head).children, (*head).pzxid) =
-                    (children.cversion, count, children.pzxid.0);
+                    (counters.cversion, count, counters.pzxid.0);
             }
             is_amended
         }
@@ -607,7 +605,7 @@ pub(crate) unsafe fn persisted(
 ) -> StatPersisted {
     // SAFETY: guaranteed by the caller.
     let (changed, child_stat, ephemeral_owner, slot) =
-        unsafe { (Version::changed(version), child_stat.as_ref(), Slot::stored_owner(slot), &*slot) };
+        unsafe { (Version::mutable_stat(version), child_stat.as_ref(), Slot::stored_owner(slot), &*slot) };
     StatPersisted {
         czxid: slot.czxid(),
         mzxid: Zxid(changed.mzxid),

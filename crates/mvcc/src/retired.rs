@@ -76,7 +76,7 @@ struct Retired {
 const _: () = assert!(size_of::<Retired>() == 40);
 
 enum Record {
-    /// With [`Version::plain_bytes`], so that the version can be freed without a cache miss.
+    /// With [`Version::bytes_if_acl_open`], so that the version can be freed without a cache miss.
     Version(Superseded<Version>, Option<NonZeroU32>),
     ChildStat(Superseded<ChildStat>),
     Slot {
@@ -207,14 +207,13 @@ pub(crate) struct Retirement {
     ended_pin: i64,
     /// The `until` of the records that the current change retires.
     until: i64,
-    /// Records that waited at the end of the last round of freeing.
-    waited: usize,
+    /// The value of `waiting()` after the last round of freeing.
+    waiting_after_round: usize,
     /// The number of transactions since that round.
     transactions: usize,
-    /// The number of records until the next scan of the readers.
-    until_scan: usize,
+    records_before_scan: usize,
     /// Bytes of paths and data that were allocated since the last round of freeing.
-    allocated: usize,
+    allocated_bytes: usize,
 }
 
 impl Retirement {
@@ -227,10 +226,10 @@ impl Retirement {
             unlinked: VecDeque::new(),
             ended_pin: i64::MAX,
             until: i64::MIN,
-            waited: 0,
+            waiting_after_round: 0,
             transactions: 0,
-            until_scan: SCAN_INTERVAL,
-            allocated: 0,
+            records_before_scan: SCAN_INTERVAL,
+            allocated_bytes: 0,
         }
     }
 
@@ -242,7 +241,7 @@ impl Retirement {
 
     #[inline]
     pub(crate) fn note_allocated(&mut self, bytes: usize) {
-        self.allocated += bytes;
+        self.allocated_bytes += bytes;
     }
 
     pub(crate) fn reserve(&mut self, count: usize) {
@@ -270,10 +269,10 @@ impl Retirement {
         successor: NonNull<Version>,
     ) {
         // SAFETY: the successor is linked, so it is valid.
-        self.allocated += unsafe { successor.as_ref() }.data_bytes();
+        self.allocated_bytes += unsafe { successor.as_ref() }.data_bytes();
         // SAFETY: the record was the head until now.
-        let plain_bytes = unsafe { (*record).plain_bytes() };
-        let record = Record::Version(Superseded { record, successor: Some(successor) }, plain_bytes);
+        let bytes_if_acl_open = unsafe { (*record).bytes_if_acl_open() };
+        let record = Record::Version(Superseded { record, successor: Some(successor) }, bytes_if_acl_open);
         let entry = self.retired.push_back_mut(Retired { until: self.until, slot, record });
         prefetch_next_write(entry);
     }
@@ -321,31 +320,33 @@ impl Retirement {
     /// are in the order of `until`.
     pub(crate) fn has_released_history_of(&self, slot: &Slot) -> bool {
         let oldest = self.kept.iter().next().or(self.retired.front()).map(|oldest| oldest.until);
-        let is_alone = |has_older: bool, zxid: i64| {
+        let is_history_released = |has_older: bool, zxid: i64| {
             !has_older || oldest.is_none_or(|until| zxid.saturating_add(1) < until)
         };
         // SAFETY: the heads of a linked slot's chains are valid.
         let (version, child_stat) = unsafe { (&*slot.head(), slot.child_stat_head().as_ref()) };
-        is_alone(!version.older().load(Ordering::Relaxed).is_null(), version.zxid())
-            && child_stat
-                .is_none_or(|head| is_alone(!head.older().load(Ordering::Relaxed).is_null(), head.zxid))
+        is_history_released(!version.older().load(Ordering::Relaxed).is_null(), version.zxid())
+            && child_stat.is_none_or(|head| {
+                is_history_released(!head.older().load(Ordering::Relaxed).is_null(), head.zxid)
+            })
     }
 
     /// Called after each transaction: frees in proportion to what it retired. `newest` is its zxid.
     #[inline]
-    pub(crate) fn step(&mut self, newest: i64, shared: &Shared, fill: &mut [Fill]) {
+    pub(crate) fn after_transaction(&mut self, newest: i64, shared: &Shared, fill: &mut [Fill]) {
         self.transactions += 1;
-        let retired = (self.waiting() - self.waited).max(self.transactions);
-        if retired + self.allocated / BYTES_PER_SCAN_STEP >= FREED_TOGETHER {
+        let retired = (self.waiting() - self.waiting_after_round).max(self.transactions);
+        if retired + self.allocated_bytes / BYTES_PER_SCAN_STEP >= FREED_TOGETHER {
             self.collect(retired, newest, shared, fill);
         }
     }
 
     fn collect(&mut self, retired: usize, newest: i64, shared: &Shared, fill: &mut [Fill]) {
-        let allocated = std::mem::take(&mut self.allocated);
-        self.until_scan = self.until_scan.saturating_sub(retired + allocated / BYTES_PER_SCAN_STEP);
-        if self.until_scan == 0 {
-            self.until_scan = SCAN_INTERVAL;
+        let allocated = std::mem::take(&mut self.allocated_bytes);
+        self.records_before_scan =
+            self.records_before_scan.saturating_sub(retired + allocated / BYTES_PER_SCAN_STEP);
+        if self.records_before_scan == 0 {
+            self.records_before_scan = SCAN_INTERVAL;
             self.scan(newest, shared);
         }
         let count = std::mem::take(&mut self.transactions);
@@ -425,7 +426,7 @@ impl Retirement {
                 self.kept.push_back(next.without_successor());
             }
         }
-        self.waited = self.waiting();
+        self.waiting_after_round = self.waiting();
         limit - left
     }
 
@@ -434,12 +435,12 @@ impl Retirement {
     fn release(&mut self, Retired { until, slot, record }: Retired, shared: &Shared, fill: &mut [Fill]) {
         let is_unreachable = self.readers.pin_below(until).is_none();
         let unlinked = match record {
-            Record::Version(version, plain_bytes) if is_unreachable => {
+            Record::Version(version, bytes_if_acl_open) if is_unreachable => {
                 // SAFETY: every view is at least `until`, so readers stop at a newer version, and the Acquire
                 // loads of their views order their earlier reads before this. By the order rule no older
                 // version is left, so the writer never follows the dangling `older` pointer either.
                 return unsafe {
-                    match plain_bytes {
+                    match bytes_if_acl_open {
                         Some(bytes) => self.heap.free(version.record, bytes.get() as usize),
                         None => Version::free(&mut self.heap, version.record),
                     }

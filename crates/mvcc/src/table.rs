@@ -106,7 +106,6 @@ impl Bookmark {
 /// A run that was superseded: free it once no reader can be probing it.
 pub(crate) struct OldRun(u64);
 
-/// The shard and the tag of a path's hash.
 #[derive(Clone, Copy)]
 struct Place {
     shard: usize,
@@ -148,8 +147,6 @@ fn run_parts(run: u64) -> (*mut AtomicU64, usize) {
     (ptr::with_exposed_provenance_mut((run >> 16) as usize), (run & 0xffff) as usize)
 }
 
-/// The entries of a run.
-///
 /// # Safety
 /// The run is not freed during `'a`.
 #[inline]
@@ -265,11 +262,11 @@ impl Table {
         // At most 7/8 of the entries are used, so that every probe soon reaches an empty one.
         if (fill.used as usize + 1) * 8 > units * UNIT * 7 {
             // SAFETY: the writer alone replaces runs.
-            let grown = unsafe { Self::grow(heap, run, fill.live as usize) };
+            let rebuilt = unsafe { Self::rebuild(heap, run, fill.live as usize) };
             fill.used = fill.live;
-            self.runs[shard].store(grown, Ordering::Release);
+            self.runs[shard].store(rebuilt, Ordering::Release);
             old = (run != 0).then_some(OldRun(run));
-            run = grown;
+            run = rebuilt;
         }
         // SAFETY: the current run is valid.
         let entries = unsafe { entries(run) };
@@ -289,8 +286,6 @@ impl Table {
         old
     }
 
-    /// Removes a slot.
-    ///
     /// # Safety
     /// Called by the writer, with its `fill`; the slot is in the table.
     pub(crate) unsafe fn remove(&self, fill: &mut [Fill], hash: u64, slot: NonNull<Slot>) {
@@ -359,7 +354,7 @@ impl Table {
         let (fill, run) = (&mut fill[shard], self.runs[shard].load(Ordering::Relaxed));
         // SAFETY: the writer alone replaces runs, and the current one is valid.
         self.runs[shard]
-            .store(unsafe { Self::grow(heap, run, expected.max(fill.live as usize)) }, Ordering::Release);
+            .store(unsafe { Self::rebuild(heap, run, expected.max(fill.live as usize)) }, Ordering::Release);
         fill.used = fill.live;
         OldRun(run)
     }
@@ -404,7 +399,7 @@ impl Table {
     ///
     /// # Safety
     /// `run` is 0 or valid.
-    unsafe fn grow(heap: &mut Heap, run: u64, live: usize) -> u64 {
+    unsafe fn rebuild(heap: &mut Heap, run: u64, live: usize) -> u64 {
         let units = ((live + 1) * 16 / 11 / UNIT + 1).max(1);
         assert!(units <= 0xffff, "a tree of 900 million znodes is beyond this table");
         let start = heap.allocate(run_bytes(units)).as_ptr().cast::<AtomicU64>();
@@ -414,9 +409,9 @@ impl Table {
         }
         let address = start.expose_provenance() as u64;
         assert!(address < 1 << 48, "user space is 48 bits wide");
-        let grown = address << 16 | units as u64;
+        let rebuilt = address << 16 | units as u64;
         // SAFETY: just made.
-        let target = unsafe { entries(grown) };
+        let target = unsafe { entries(rebuilt) };
         if run != 0 {
             // SAFETY: guaranteed by the caller.
             for entry in unsafe { entries(run) } {
@@ -431,11 +426,9 @@ impl Table {
                 target[at].store(entry, Ordering::Relaxed);
             }
         }
-        grown
+        rebuilt
     }
 
-    /// Frees a superseded run.
-    ///
     /// # Safety
     /// No reader can be probing it any more.
     pub(crate) unsafe fn free(heap: &mut Heap, run: OldRun) {

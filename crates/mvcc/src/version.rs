@@ -50,7 +50,7 @@ const EXTENDED: u32 = 1 << 31;
 const LOADED: u32 = 1 << 30;
 /// An [`AclPointer`] precedes the data.
 const HAS_ACL: u32 = 1 << 29;
-const LENGTH: u32 = HAS_ACL - 1;
+const LENGTH_MASK: u32 = HAS_ACL - 1;
 
 /// Stat fields that a version stores only if its aversion is not 0, or the server has rewritten its data.
 #[repr(C, packed)]
@@ -60,19 +60,18 @@ struct Extension {
     aversion: i32,
 }
 
-/// The length that marks null data.
-const NULL: u32 = LENGTH;
+const NULL_DATA_LENGTH: u32 = LENGTH_MASK;
 
 /// The stat fields that setData and setACL change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Changed {
+pub(crate) struct MutableStat {
     pub(crate) mzxid: i64,
     pub(crate) mtime_ms: i64,
     pub(crate) version: i32,
     pub(crate) aversion: i32,
 }
 
-impl Changed {
+impl MutableStat {
     /// The fields of a new znode.
     #[inline]
     pub(crate) const fn initial(czxid: Zxid, ctime_ms: i64) -> Self {
@@ -102,15 +101,15 @@ impl Version {
         heap: &mut Heap,
         first_view: i64,
         acl: NodeAcl,
-        Changed { mzxid, mtime_ms, version, aversion }: Changed,
+        MutableStat { mzxid, mtime_ms, version, aversion }: MutableStat,
         data: Option<&[u8]>,
     ) -> NonNull<Self> {
         let bytes = data.unwrap_or_default();
-        assert!(bytes.len() < NULL as usize, "data is bounded by jute.maxbuffer");
+        assert!(bytes.len() < NULL_DATA_LENGTH as usize, "data is bounded by jute.maxbuffer");
         let is_loaded = first_view == ALL_VIEWS;
         let zxid = if is_loaded { mzxid } else { first_view };
         let is_extended = zxid != mzxid || aversion != 0;
-        let mut length_and_flags = data.map_or(NULL, |data| data.len() as u32);
+        let mut length_and_flags = data.map_or(NULL_DATA_LENGTH, |data| data.len() as u32);
         length_and_flags |= if is_loaded { LOADED } else { 0 };
         length_and_flags |= if is_extended { EXTENDED } else { 0 };
         length_and_flags |= if acl.is_some() { HAS_ACL } else { 0 };
@@ -130,7 +129,6 @@ impl Version {
         block
     }
 
-    ///
     /// # Safety
     /// `version` came from [`Version::allocate`] with this heap, is freed once, and is unreachable.
     #[inline(always)]
@@ -164,7 +162,7 @@ impl Version {
 
     /// The size of the version's block, if freeing that block is all that [`Version::free`] would do.
     #[inline(always)]
-    pub(crate) fn plain_bytes(&self) -> Option<NonZeroU32> {
+    pub(crate) fn bytes_if_acl_open(&self) -> Option<NonZeroU32> {
         NonZeroU32::new(self.bytes() as u32).filter(|_| self.length_and_flags & HAS_ACL == 0)
     }
 
@@ -176,8 +174,8 @@ impl Version {
 
     #[inline(always)]
     fn length(&self) -> Option<usize> {
-        let length = self.length_and_flags & LENGTH;
-        (length != NULL).then_some(length as usize)
+        let length = self.length_and_flags & LENGTH_MASK;
+        (length != NULL_DATA_LENGTH).then_some(length as usize)
     }
 
     #[inline(always)]
@@ -185,7 +183,6 @@ impl Version {
         self.length().unwrap_or(0)
     }
 
-    ///
     /// # Safety
     /// `version` came from [`Version::allocate`] and is not freed during `'a`.
     #[inline]
@@ -197,12 +194,10 @@ impl Version {
         }
     }
 
-    /// The mutable stat fields.
-    ///
     /// # Safety
     /// `version` came from [`Version::allocate`] and is not freed.
     #[inline(always)]
-    pub(crate) unsafe fn changed(version: *const Self) -> Changed {
+    pub(crate) unsafe fn mutable_stat(version: *const Self) -> MutableStat {
         // SAFETY: guaranteed by the caller.
         let header = unsafe { &*version };
         let Extension { mzxid, aversion } = match header.length_and_flags & EXTENDED {
@@ -210,7 +205,7 @@ impl Version {
             // SAFETY: a version with the flag has the extension after its data.
             _ => unsafe { version.byte_add(header.bytes()).cast::<Extension>().sub(1).read() },
         };
-        Changed { mzxid, mtime_ms: header.mtime_ms, version: header.version, aversion }
+        MutableStat { mzxid, mtime_ms: header.mtime_ms, version: header.version, aversion }
     }
 
     /// `None` for the open list.
@@ -235,7 +230,7 @@ impl Version {
         unsafe { Self::acl_list(version) }.map_or(&OPEN_LIST, |list| &list.entries)
     }
 
-    /// The shared list itself.
+    /// `None` for the open ACL.
     ///
     /// # Safety
     /// `version` came from [`Version::allocate`] and is not freed during `'a`.

@@ -4,7 +4,7 @@
 
 use fastrand::Rng;
 use std::{collections::BTreeMap, sync::Arc};
-use zkfast_mvcc::{AclList, Bookmark, Children, NewNode, NodeRef, Owner, Release, ZnodeReader, Znodes};
+use zkfast_mvcc::{AclList, Bookmark, ChildCounters, NewNode, NodeRef, Owner, Release, ZnodeReader, Znodes};
 use zkfast_wire::{Acl, SessionId, StatPersisted, Zxid};
 
 #[derive(Clone, PartialEq, Debug)]
@@ -98,11 +98,11 @@ impl Writer {
         Arc::make_mut(self.history.last_mut().unwrap().get_mut(path).unwrap())
     }
 
-    fn change_parent(&mut self, path: &str) -> Children {
+    fn change_parent(&mut self, path: &str) -> ChildCounters {
         let pzxid = self.newest();
         let stat = &mut self.model_mut(parent(path).unwrap()).stat;
         (stat.cversion, stat.pzxid) = (stat.cversion + 1, pzxid);
-        Children { cversion: stat.cversion, pzxid }
+        ChildCounters { cversion: stat.cversion, pzxid }
     }
 
     /// Creates `path` with its ancestors, or changes it if it exists.
@@ -278,7 +278,7 @@ fn run(seed: u64) {
         if readers.len() <= random.usize(..readers_max) {
             let is_pinned = random.u8(..100) < pinned_percent;
             readers.push(Reader {
-                handle: writer.store.reading(is_pinned, Some(core)),
+                handle: writer.store.new_reader(is_pinned, Some(core)),
                 core,
                 is_pinned,
                 held: None,
@@ -332,7 +332,7 @@ fn overlapping_readers_and_pins_match_the_model() {
 fn pins_on_other_threads_match_the_model() {
     let (mut writer, mut threads) = (Writer::new(1), Vec::<std::thread::JoinHandle<()>>::new());
     for _ in 0..60 {
-        let (mut pin, model) = (writer.store.reading(true, None), writer.at(writer.newest()).clone());
+        let (mut pin, model) = (writer.store.new_reader(true, None), writer.at(writer.newest()).clone());
         let rounds = writer.random.usize(..200);
         threads.push(std::thread::spawn(move || {
             for _ in 0..rounds {
@@ -350,11 +350,11 @@ fn pins_on_other_threads_match_the_model() {
 #[test]
 fn long_pin_retains_nothing_for_pins_that_have_ended() {
     let mut writer = Writer::new(1);
-    let mut long = writer.store.reading(true, None);
+    let mut long = writer.store.new_reader(true, None);
     long.idle();
     for _ in 0..20 {
         writer.transaction(|writer| ["/", "/a/a"].into_iter().for_each(|path| writer.put(path)));
-        let short = writer.store.reading(true, None);
+        let short = writer.store.new_reader(true, None);
         writer.transaction(|writer| writer.delete_subtree("/a/a"));
         writer.store.settle();
         drop(short);
@@ -368,7 +368,7 @@ fn long_pin_retains_nothing_for_pins_that_have_ended() {
 fn change_at_a_readers_view_keeps_its_references_valid() {
     for is_pinned in [false, true] {
         let mut writer = Writer::new(1);
-        let reader = writer.store.reading(is_pinned, None);
+        let reader = writer.store.new_reader(is_pinned, None);
         let (root, before) = (reader.root(), Node::of(reader.root()));
         writer.rewrite();
         writer.store.settle();
@@ -383,7 +383,7 @@ fn compaction_moves_every_record_under_a_pinned_reader() {
     let mut writer = Writer::new(1);
     writer.transaction(|writer| PATHS.into_iter().rev().for_each(|path| writer.put(path)));
     writer.store.settle();
-    let mut pin = writer.store.reading(true, None);
+    let mut pin = writer.store.new_reader(true, None);
     let top = pin.node(pin.key("/b")).unwrap();
     let mut pass = || writer.store.compact(usize::MAX, |_| true, |_| writer.moved_slots += 1);
     assert!(pass().is_pass_over);
@@ -407,7 +407,7 @@ fn each_pin_is_charged_for_what_it_retains_and_can_be_cancelled() {
     for (zxid, kib) in (1..).map(Zxid).zip([10, 200, 30]) {
         store.root_mut().rewrite_data(zxid, &vec![7; kib << 10]);
         store.finish(zxid);
-        pins.push(store.reading(true, None));
+        pins.push(store.new_reader(true, None));
     }
     let retained_kib = |store: &mut Znodes| {
         store.settle();
@@ -428,11 +428,11 @@ fn passed_version_is_kept_only_for_other_pins() {
     for (has_other_pin, is_passed, kept) in [(false, true, 0), (false, false, 1), (true, true, 1)] {
         let mut store = loaded(1, b"old");
         let key = store.key("/0");
-        let ended = store.reading(true, None);
+        let ended = store.new_reader(true, None);
         ended.pass(ended.node(key).unwrap());
         drop(ended);
-        let mut pins = vec![store.reading(true, None)];
-        pins.extend(has_other_pin.then(|| store.reading(true, None)));
+        let mut pins = vec![store.new_reader(true, None)];
+        pins.extend(has_other_pin.then(|| store.new_reader(true, None)));
         if is_passed {
             pins[0].pass(pins[0].node(key).unwrap());
         }
@@ -454,7 +454,7 @@ fn reading_a_passed_node_again_panics() {
         writer.store.settle();
     };
     (0..2).for_each(|_| change(&mut writer));
-    let pin = writer.store.reading(true, None);
+    let pin = writer.store.new_reader(true, None);
     pin.pass(pin.node_named(b"/a").unwrap());
     change(&mut writer);
     pin.node_named(b"/a");
@@ -495,9 +495,9 @@ fn bound_of_a_value_holds_however_the_value_was_stored() {
     store.root_mut().load_child(from_snapshot, &stat, Owner::Nobody, None, Some(&long));
     store.node_mut(set).unwrap().set_data(Zxid(1), 1, 1, Some(&long));
     let node = NewNode { czxid: Zxid(1), ctime_ms: 1, owner: Owner::Nobody, acl: None, data: Some(&long) };
-    store.root_mut().create_child(created, node, Children { cversion: 1, pzxid: Zxid(1) });
+    store.root_mut().create_child(created, node, ChildCounters { cversion: 1, pzxid: Zxid(1) });
     store.finish(Zxid(1));
-    let reader = store.reading(true, None);
+    let reader = store.new_reader(true, None);
     assert!(reader.node(short).is_some());
     let bounds = ["/0", "/", "/created", "/loaded"].map(|path| reader.data_bytes_max(path.as_bytes()));
     assert_eq!(bounds, [1024, 5000, 5000, 5000]);
@@ -512,7 +512,7 @@ fn loaded_znode_keeps_its_stat_at_every_view() {
         let key = store.key("/a");
         store.root_mut().load_child(key, &stat, Owner::Nobody, None, data.as_deref());
         assert!(store.compact(usize::MAX, |_| true, |_| {}).is_pass_over);
-        let pin = store.reading(true, None);
+        let pin = store.new_reader(true, None);
         store.node_mut(key).unwrap().set_data(Zxid(1), 1, 1, None);
         store.finish(Zxid(1));
         store.settle();
@@ -549,7 +549,10 @@ fn defragmentation_returns_memory_once_readers_have_moved_on() {
     const COUNT: usize = 30_000;
     let mut store = loaded(COUNT, &[7; 400]);
     for path in (0..COUNT).filter(|number| number % 30 != 0).map(|number| format!("/{number}")) {
-        store.node_mut(store.key(&path)).unwrap().delete(Zxid(1), Children { cversion: 0, pzxid: Zxid(1) });
+        store
+            .node_mut(store.key(&path))
+            .unwrap()
+            .delete(Zxid(1), ChildCounters { cversion: 0, pzxid: Zxid(1) });
     }
     store.finish(Zxid(1));
     store.settle();
@@ -559,7 +562,7 @@ fn defragmentation_returns_memory_once_readers_have_moved_on() {
         store.release_memory(Release::Pages, usize::MAX);
         is_over
     };
-    let mut reader = store.reading(false, None);
+    let mut reader = store.new_reader(false, None);
     let survivors = Vec::from_iter(reader.root().descendants());
     assert!(store.begin_defragment(10 << 20));
     assert!(!(0..100).any(|_| step(&mut store)));
@@ -604,7 +607,7 @@ fn cancelled_reader_does_not_keep_a_dropped_store() {
         (Znodes::new(1, None), Arc::new(AclList::new(1, Arc::new([Acl::READ_ONLY]), true, 1)));
     store.root_mut().set_acl(Zxid(1), 1, Some(Arc::clone(&list)));
     store.finish(Zxid(1));
-    let (mut stalled, running) = (store.reading(true, None), store.reading(false, None));
+    let (mut stalled, running) = (store.new_reader(true, None), store.new_reader(false, None));
     stalled.idle();
     store.pins().for_each(|pin| pin.cancel());
     drop(store);

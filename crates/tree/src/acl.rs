@@ -16,9 +16,8 @@ use zkfast_wire::{Acl, ErrorCode, Id, Perms};
 pub(crate) const OPEN_ID: i64 = -1;
 
 /// Up to this many entries or identities are compared one by one, without hashing.
-pub(crate) const FEW: usize = 8;
+pub(crate) const UNHASHED_MAX: usize = 8;
 
-/// The size of an encoded entry.
 pub(crate) fn encoded_bytes(entry: &Acl<'_>) -> usize {
     Acl::ENCODED_BYTES_MIN + entry.id.scheme.len() + entry.id.id.len()
 }
@@ -40,9 +39,9 @@ impl AclRules {
         match &*id.scheme {
             "digest" => !self.without_digest && digest_id_is_valid(&id.id),
             "ip" => IpRange::parse(&id.id).is_some(),
-            // IpAuthenticationProvider and Digest are built in; the `super` scheme exists only as an identity (A6).
             "x509" if !x500::is_name(&id.id) => false,
             "sasl" if !sasl_id_is_valid(&id.id) => false,
+            // This refuses the scheme `super`, which exists only as an identity (A6).
             scheme => self.extra_schemes.iter().any(|extra| extra == scheme),
         }
     }
@@ -55,7 +54,7 @@ impl AclRules {
 
 /// A5: exactly two parts, counted as Java's `String.split` counts them: empty parts at the end do not count.
 fn digest_id_is_valid(id: &str) -> bool {
-    id.trim_end_matches(':').split(':').count() == 2 && !id.trim_end_matches(':').is_empty()
+    id.trim_end_matches(':').split(':').count() == 2
 }
 
 /// A10: an id without `@` is valid. Any other must have the form `primary[/instance]@REALM`.
@@ -79,8 +78,11 @@ pub(crate) fn fix_up<'a>(
     let mut fixed = Vec::with_capacity(wanted.len());
     let (mut seen, mut bytes) = (BTreeSet::new(), 0);
     for (position, entry) in wanted.iter().enumerate() {
-        let is_duplicate =
-            if wanted.len() <= FEW { wanted[..position].contains(entry) } else { !seen.insert(entry) };
+        let is_duplicate = if wanted.len() <= UNHASHED_MAX {
+            wanted[..position].contains(entry)
+        } else {
+            !seen.insert(entry)
+        };
         if is_duplicate {
             continue;
         }
@@ -124,18 +126,18 @@ fn allowed_by_entries(acl: &[Acl<'_>], wanted: Perms, identities: &[Id<'_>]) -> 
     let mut granted = acl.iter().filter(|entry| entry.perms.any(wanted)).map(|entry| &entry.id);
     let is_anyone = |id: &Id<'_>| id.scheme == "world" && id.id == "anyone";
     let is_held = |id: &Id<'_>| identities.iter().any(|identity| matches(identity, id));
-    if acl.len() <= FEW || identities.len() <= FEW {
+    if acl.len() <= UNHASHED_MAX || identities.len() <= UNHASHED_MAX {
         return granted.any(|id| is_anyone(id) || is_held(id));
     }
     // Comparing each of 40,000 entries with each of 256 identities would take 1 s. Most identities match only
     // an equal id, so those are compared by hash.
     let hash = |id: &Id<'_>| BuildHasherDefault::<DefaultHasher>::new().hash_one(id);
     let hashes: Vec<u64> = identities.iter().map(hash).collect();
-    let matching_many: Vec<_> =
+    let wildcard_identities: Vec<_> =
         identities.iter().filter(|id| id.scheme == "ip" || **id == Id::new("sasl", "super")).collect();
     granted.any(|id| {
         is_anyone(id)
-            || matching_many.iter().any(|identity| matches(identity, id))
+            || wildcard_identities.iter().any(|identity| matches(identity, id))
             || hashes.contains(&hash(id)) && is_held(id)
     })
 }
@@ -167,28 +169,22 @@ fn matches(identity: &Id<'_>, expected: &Id<'_>) -> bool {
 
 /// A8: whether `address` lies in `range`, which is `address` or `address/bits`.
 fn ip_matches(address: &str, range: &str) -> bool {
-    match (address.parse::<IpAddr>(), IpRange::parse(range)) {
-        (Ok(address), Some(range)) => range.contains(address),
-        _ => false,
-    }
+    address.parse().is_ok_and(|address| IpRange::parse(range).is_some_and(|range| range.contains(address)))
 }
 
-/// An address, and the length of its prefix.
 struct IpRange {
     base: IpAddr,
-    bits: u32,
+    prefix_bits: u32,
 }
 
 impl IpRange {
     fn parse(text: &str) -> Option<Self> {
-        let (address, bits) = match text.split_once('/') {
-            Some((address, bits)) => (address, Some(bits)),
-            None => (text, None),
-        };
+        let (address, bits) =
+            text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
         let base = ip_address(address)?;
         let bits_max = if base.is_ipv4() { 32 } else { 128 };
         let bits = bits.map_or(Some(bits_max), |bits| u32::try_from(bits.parse::<i32>().ok()?).ok())?;
-        (bits <= bits_max).then_some(Self { base, bits })
+        (bits <= bits_max).then_some(Self { base, prefix_bits: bits })
     }
 
     fn contains(&self, address: IpAddr) -> bool {
@@ -197,7 +193,7 @@ impl IpRange {
             (IpAddr::V6(base), IpAddr::V6(address)) => (base.to_bits() ^ address.to_bits()).leading_zeros(),
             _ => return false,
         };
-        common_bits >= self.bits
+        common_bits >= self.prefix_bits
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct AclTable {
     freed_bytes: u64,
 }
 
-fn owned(entry: &Acl<'_>) -> Acl<'static> {
+fn owned_entry(entry: &Acl<'_>) -> Acl<'static> {
     let scheme = match SCHEMES.into_iter().find(|scheme| *scheme == entry.id.scheme) {
         Some(scheme) => Cow::Borrowed(scheme),
         None => Cow::Owned(entry.id.scheme.to_string()),
@@ -79,7 +79,7 @@ impl AclTable {
     }
 
     fn insert(&mut self, id: i64, list: &[Acl<'_>]) -> Arc<AclList> {
-        let (entries, bytes) = (list.iter().map(owned).collect(), acl_bytes(list));
+        let (entries, bytes) = (list.iter().map(owned_entry).collect(), acl_bytes(list));
         let list = Arc::new(AclList::new(id, entries, allowed(list, Perms::READ, &[]), bytes));
         self.lists.push(list.clone());
         self.positions.insert(self.lists.len() - 1, |at| self.hasher.hash_one(&*self.lists[*at].entries));

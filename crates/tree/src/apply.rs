@@ -12,8 +12,8 @@ use crate::{
     draft::PARTS_PREFETCHED,
     owned::Owner,
     path,
-    quota::Difference,
-    znodes::{Bookmark, Children, Key, NewNode, NodeRef},
+    quota::UsageChange,
+    znodes::{Bookmark, ChildCounters, Key, NewNode, NodeRef},
 };
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -149,7 +149,7 @@ pub(crate) struct ChangedNode<'a> {
     pub(crate) key: Key<'a>,
     pub(crate) bookmark: Option<Bookmark>,
     pub(crate) crc: Option<PlannedCrc>,
-    /// The digest of its path and new data, if a [replay](crate::replay) has computed that.
+    /// The CRC of its path and new data, if a [replay](crate::replay) has computed that.
     pub(crate) content_crc: Option<u32>,
 }
 
@@ -169,7 +169,12 @@ impl MultiAnswer {
     }
 }
 
-impl TxnContext<'_> {
+impl<'a> TxnContext<'a> {
+    #[inline(always)]
+    pub(crate) fn new(header: &TxnHeader, record: &'a [u8], buffer: Option<&'a Bytes>) -> Self {
+        Self { record, buffer, session: header.session, zxid: header.zxid, time_ms: header.time_ms }
+    }
+
     /// An owned form of a path from the record. It shares `buffer` if possible, and is copied otherwise.
     #[inline(always)]
     fn path(&self, path: &str) -> ByteString {
@@ -212,13 +217,7 @@ impl Tree {
         let header = TxnHeader::decode(&mut decoder)?;
         let zxid = header.zxid;
         self.check_order(zxid)?;
-        let context = TxnContext {
-            record,
-            buffer: Some(buffer),
-            session: header.session,
-            zxid,
-            time_ms: header.time_ms,
-        };
+        let context = TxnContext::new(&header, record, Some(buffer));
         let decoder = &mut decoder;
         match (header.kind, answer) {
             (OpCode::Multi, answer) => self.apply_multi(context, decoder, changes, answer)?,
@@ -251,8 +250,8 @@ impl Tree {
         let is_prepared_here = zxid <= self.last_prepared;
         self.last_applied = zxid;
         self.last_prepared = self.last_prepared.max(zxid);
-        self.overlay.applied(zxid);
-        self.quotas.applied(zxid);
+        self.overlay.remove_applied(zxid);
+        self.quotas.remove_applied(zxid);
         self.digests.check(zxid, digest, is_prepared_here, &self.znodes);
         if self.last_prepared == zxid {
             self.digests.forget_prepared();
@@ -293,10 +292,7 @@ impl Tree {
         changes: &mut Changes,
     ) -> Answer {
         match txn {
-            Txn::Create(create) => match self.apply_create(context, create, changes) {
-                Ok((path, stat)) => Answer::Created { path, stat },
-                Err(error) => Answer::Error(error),
-            },
+            Txn::Create(create) => self.apply_create(context, create, changes).unwrap_or_else(Answer::Error),
             Txn::Delete { path } | Txn::DeleteContainer { path } => {
                 self.apply_delete(context, path, changes).map_or_else(Answer::Error, |()| Answer::Empty)
             }
@@ -376,11 +372,11 @@ impl Tree {
         context: TxnContext<'_>,
         create: &CreateTxn<'_>,
         changes: &mut Changes,
-    ) -> Result<(ByteString, Option<Stat>), ErrorCode> {
+    ) -> Result<Answer, ErrorCode> {
         let (stat, acl, parent_acl) = self.create_as_logged(context, create, self.target(&create.path))?;
         let path = context.path(&create.path);
         changes.push(Change { path: path.clone(), kind: ChangeKind::Created, acl, parent_acl });
-        Ok((path, stat))
+        Ok(Answer::Created { path, stat })
     }
 
     #[inline(always)]
@@ -390,13 +386,12 @@ impl Tree {
         create: &CreateTxn<'_>,
         target: ChangedNode<'_>,
     ) -> Result<(Option<Stat>, EventAcl, EventAcl), ErrorCode> {
+        // Decoding the stored form gives the owner that the node also has after loading a snapshot.
         let owner = match create.mode {
             CreateTxnMode::Create { ephemeral: true } | CreateTxnMode::Create2 { ephemeral: true } => {
                 Owner::decode(context.session.0, self.config.extended_types)
             }
-            CreateTxnMode::Create { ephemeral: false } | CreateTxnMode::Create2 { ephemeral: false } => {
-                Owner::Nobody
-            }
+            CreateTxnMode::Create { .. } | CreateTxnMode::Create2 { .. } => Owner::Nobody,
             CreateTxnMode::Container => Owner::Container,
             CreateTxnMode::Ttl { ttl_ms } => {
                 Owner::decode(Owner::Ttl(ttl_ms).encode(), self.config.extended_types)
@@ -423,17 +418,17 @@ impl Tree {
         let (key, zxid, owner) = (target.key, new_node.czxid, new_node.owner);
         let mut parent_node =
             self.znodes.node_mut_at(parent.key, parent.bookmark).ok_or(ErrorCode::NO_NODE)?;
-        if parent_node.other(key).is_some() {
+        if parent_node.find_node(key).is_some() {
             return Err(self.apply_create_again(zxid, key, parent.key, parent_cversion, new_node.acl));
         }
-        let parent_acl = list_to_check(&parent_node.node());
-        let current = parent_node.node().children_state();
-        let children = raised_counters(current, parent_cversion, zxid).unwrap_or(current);
-        self.digests.apply_children(&parent_node.node(), children, parent.crc);
+        let parent_acl = event_acl(&parent_node.node());
+        let current = parent_node.node().child_counters();
+        let counters = raised_counters(current, parent_cversion, zxid).unwrap_or(current);
+        self.digests.apply_counters(&parent_node.node(), counters, parent.crc);
         let bytes = new_node.data.map_or(0, <[u8]>::len);
-        let node = parent_node.create_child(key, new_node, children);
+        let node = parent_node.create_child(key, new_node, counters);
         self.digests.apply_data(&node, target.crc, target.content_crc);
-        let (stat, acl) = (has_stat.then(|| node.stat()), list_to_check(&node));
+        let (stat, acl) = (has_stat.then(|| node.stat()), event_acl(&node));
         self.owned.insert(owner, key.path);
         self.owned.ttls_created += u64::from(matches!(owner, Owner::Ttl(_)));
         self.data_bytes += (key.path.len() + bytes) as u64;
@@ -454,17 +449,17 @@ impl Tree {
         list: NodeAcl,
     ) -> ErrorCode {
         if let Some(mut node) = self.znodes.node_mut(key)
-            && !same_list(&node.node(), &list)
+            && !has_acl(&node.node(), &list)
         {
             // The aversion is kept, and the ACL is not hashed, so the digest does not change.
             let aversion = node.node().aversion();
             node.set_acl(zxid, aversion, list);
         }
         if let Some(mut parent) = self.znodes.node_mut(parent_key)
-            && let Some(children) = raised_counters(parent.node().children_state(), parent_cversion, zxid)
+            && let Some(counters) = raised_counters(parent.node().child_counters(), parent_cversion, zxid)
         {
-            self.digests.apply_children(&parent.node(), children, None);
-            parent.set_children(zxid, children);
+            self.digests.apply_counters(&parent.node(), counters, None);
+            parent.set_counters(zxid, counters);
         }
         ErrorCode::NODE_EXISTS
     }
@@ -494,11 +489,11 @@ impl Tree {
         let Some((node, bookmark)) = self.znodes.node_and_bookmark(target.key, target.bookmark) else {
             // In a replay over a fuzzy snapshot, the parent's pzxid must still advance (T14, ZOOKEEPER-3145).
             if let Some(mut parent) = self.znodes.node_mut(parent.key) {
-                let current = parent.node().children_state();
+                let current = parent.node().child_counters();
                 if zxid > current.pzxid {
-                    let children = Children { pzxid: zxid, ..current };
-                    self.digests.apply_children(&parent.node(), children, None);
-                    parent.set_children(zxid, children);
+                    let counters = ChildCounters { pzxid: zxid, ..current };
+                    self.digests.apply_counters(&parent.node(), counters, None);
+                    parent.set_counters(zxid, counters);
                 }
             }
             return Err(ErrorCode::NO_NODE);
@@ -523,19 +518,19 @@ impl Tree {
     ) -> Option<(EventAcl, EventAcl)> {
         let path = target.key.path;
         let node = self.znodes.node_mut_at(target.key, target.bookmark)?;
-        let (acl, parent_acl, owner, bytes, children) = {
+        let (acl, parent_acl, owner, bytes, counters) = {
             let node = node.node();
             let parent = node.parent()?;
             let bytes = node.data_bytes();
-            let current = parent.children_state();
+            let current = parent.child_counters();
             // A deletion changes only the parent's pzxid, and never lowers it (T13, T14).
-            let children = Children { pzxid: current.pzxid.max(zxid), ..current };
-            self.digests.count_as_ascii(&node, -1);
-            self.digests.apply(node.crc(), 0);
-            self.digests.apply_children(&parent, children, parent_crc);
-            (list_to_check(&node), list_to_check(&parent), node.owner(), bytes, children)
+            let counters = ChildCounters { pzxid: current.pzxid.max(zxid), ..current };
+            self.digests.update_ascii_offset(&node, -1);
+            self.digests.replace_applied_crc(node.crc(), 0);
+            self.digests.apply_counters(&parent, counters, parent_crc);
+            (event_acl(&node), event_acl(&parent), node.owner(), bytes, counters)
         };
-        node.delete(zxid, children);
+        node.delete(zxid, counters);
         self.owned.remove(owner, path);
         self.owned.ttls_deleted += u64::from(matches!(owner, Owner::Ttl(_)));
         self.data_bytes -= (path.len() + bytes) as u64;
@@ -581,14 +576,14 @@ impl Tree {
     ) -> Result<(Stat, EventAcl), ErrorCode> {
         let mut node = self.znodes.node_mut_at(target.key, target.bookmark).ok_or(ErrorCode::NO_NODE)?;
         let bytes_before = node.node().data_bytes();
-        self.digests.count_as_ascii(&node.node(), -1);
+        self.digests.update_ascii_offset(&node.node(), -1);
         node.set_data(context.zxid, context.time_ms, version, data);
         let after = node.node();
-        let (stat, acl) = (after.stat(), list_to_check(&after));
+        let (stat, acl) = (after.stat(), event_acl(&after));
         self.digests.apply_data(&after, target.crc, target.content_crc);
         let bytes = after.data_bytes();
         self.data_bytes = self.data_bytes - bytes_before as u64 + bytes as u64;
-        let difference = Difference { count: 0, bytes: bytes as i64 - bytes_before as i64 };
+        let difference = UsageChange { count: 0, bytes: bytes as i64 - bytes_before as i64 };
         self.quota_changed(context.zxid, target.key.path, difference);
         Ok((stat, acl))
     }
@@ -634,13 +629,13 @@ impl Tree {
 
 /// The parent's counters after a create, or `None` if they stay. They only advance (T14), so the cversion
 /// stops at 2147483647. It does in Apache too, whose replicas must equal this tree (T7).
-fn raised_counters(current: Children, parent_cversion: i32, zxid: Zxid) -> Option<Children> {
+fn raised_counters(current: ChildCounters, parent_cversion: i32, zxid: Zxid) -> Option<ChildCounters> {
     let cversion = match parent_cversion {
         // CreateTxnV0 of 3.3 and before (P17).
         -1 => current.cversion.wrapping_add(1),
         cversion => cversion,
     };
-    (cversion > current.cversion).then_some(Children { cversion, pzxid: zxid })
+    (cversion > current.cversion).then_some(ChildCounters { cversion, pzxid: zxid })
 }
 
 /// Drops an answer. A plain `drop` is a call, for which the stat would have to be computed.
@@ -655,10 +650,10 @@ pub(crate) fn discard(answer: Answer) {
 type EventAcl = Option<Arc<[Acl<'static>]>>;
 
 #[inline]
-fn list_to_check(node: &NodeRef<'_>) -> EventAcl {
+fn event_acl(node: &NodeRef<'_>) -> EventAcl {
     node.acl_list().filter(|list| !list.is_public).map(|list| list.entries.clone())
 }
 
-fn same_list(node: &NodeRef<'_>, list: &NodeAcl) -> bool {
+fn has_acl(node: &NodeRef<'_>, list: &NodeAcl) -> bool {
     node.acl_list().map(|own| &own.entries) == list.as_ref().map(|list| &list.entries)
 }

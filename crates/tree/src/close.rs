@@ -22,8 +22,8 @@ impl Tree {
     }
 
     /// The applied ephemerals of a session, without those that a prepared transaction deletes or replaces.
-    pub(crate) fn still_owned(&self, session: SessionId) -> impl Iterator<Item = &str> {
-        self.owned.of(session).filter(move |path| {
+    pub(crate) fn remaining_ephemerals(&self, session: SessionId) -> impl Iterator<Item = &str> {
+        self.owned.ephemerals(session).filter(move |path| {
             let pending = self.overlay.get(self.znodes.key(path));
             pending.is_none_or(|pending| pending.exists && pending.owner == Owner::Session(session))
         })
@@ -53,9 +53,7 @@ impl Tree {
             bytes += 4 + path.len();
             bytes <= bytes_max
         };
-        let listed: Vec<&str> = self.still_owned(session).take_while(fits).collect();
-        jute::put_count(out, listed.len());
-        listed.iter().for_each(|path| jute::put_text(out, path));
+        jute::put_names(out, self.remaining_ephemerals(session).take_while(fits));
         self.overlay.put_session(session, zxid, false);
     }
 

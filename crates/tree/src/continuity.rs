@@ -167,6 +167,7 @@ impl<'a, L: LaterState> Comparison<'a, L> {
     /// Compares two states of the same znode.
     fn check_version(&self, own: NodeRef<'_>, theirs: L::Node) -> Result<(), Contradiction> {
         let (before, after) = (own.persisted(), theirs.stored_stat());
+        // Data that was set up to `through` must be unchanged, or replaced by a higher version.
         let is_data_lost = match (before.mzxid <= self.through, after.mzxid <= self.through) {
             (false, _) => false,
             (true, true) => (before.mzxid, before.mtime_ms) != (after.mzxid, after.mtime_ms),
@@ -192,7 +193,7 @@ impl<'a, L: LaterState> Comparison<'a, L> {
     ) -> Result<(), Contradiction> {
         let is_old = |stat: StatPersisted| stat.czxid <= self.through;
         let creation = |stat: StatPersisted| (stat.czxid, stat.ctime_ms);
-        let (mut missing, mut example) = (0, None);
+        let (mut missing_count, mut missing_child) = (0, None);
         for child in own.lasting_children().filter(|child| is_old(child.persisted())) {
             match self.later.find(child.path()) {
                 Some(same) if creation(same.stored_stat()) == creation(child.persisted()) => {
@@ -206,21 +207,22 @@ impl<'a, L: LaterState> Comparison<'a, L> {
                 }
                 // The znode was replaced while a fuzzy snapshot was written, after its parent's counters.
                 Some(other) if other.stored_stat().czxid > self.later.zxid() => {}
-                Some(_) | None => (missing, example) = (missing + 1, Some(child)),
+                Some(_) | None => (missing_count, missing_child) = (missing_count + 1, Some(child)),
             }
         }
         // A newer list of children shows transactions that may never have been committed.
-        let is_list_old = own.persisted().pzxid <= self.through;
+        let is_child_list_old = own.persisted().pzxid <= self.through;
         // The root starts with a child that no transaction created.
-        let deleted_before = if is_list_old { deletions(own) } else { Some(-i64::from(own.is_root())) };
-        if let (Some(child), Some(before), Some(after)) = (example, deleted_before, deletions(theirs))
-            && after - before < missing
+        let deleted_before = if is_child_list_old { deletions(own) } else { Some(-i64::from(own.is_root())) };
+        // Each missing child needs a deletion that the later parent has counted and the earlier one has not.
+        if let (Some(child), Some(before), Some(after)) = (missing_child, deleted_before, deletions(theirs))
+            && after - before < missing_count
         {
             return Err(Contradiction::Missing(child.path().to_owned()));
         }
         let is_unknown =
             |child: &L::Node| is_old(child.stored_stat()) && self.own.node(&child.full_path()).is_none();
-        match is_list_old.then(|| theirs.lasting_children().find(is_unknown)).flatten() {
+        match is_child_list_old.then(|| theirs.lasting_children().find(is_unknown)).flatten() {
             Some(child) => Err(Contradiction::Unknown(child.full_path().into_owned())),
             None => Ok(()),
         }
@@ -233,7 +235,6 @@ fn deletions(parent: impl LaterNode) -> Option<i64> {
     (0..i32::MAX).contains(&created).then(|| i64::from(created) - parent.count_children() as i64)
 }
 
-/// Whether a znode is neither ephemeral nor in the subtree `/zookeeper`.
 pub(crate) fn is_lasting(znode: &str, owner: Owner) -> bool {
     let below_zookeeper = znode.strip_prefix(path::ZOOKEEPER);
     let is_system = below_zookeeper.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));

@@ -14,7 +14,7 @@
 
 use crate::{
     Tree, path,
-    znodes::{Children, NodeRef, Znodes, subtree},
+    znodes::{ChildCounters, NodeRef, Znodes, subtree},
 };
 use crc32fast::Hasher;
 use std::{
@@ -32,8 +32,7 @@ pub const DIGEST_VERSION: i32 = 2;
 const LOG_INTERVAL: i64 = 128;
 /// The most digests that are recorded (Java's `DIGEST_LOG_LIMIT`): 24 kB.
 const LOG_MAX: usize = 1024;
-/// Bytes of a stat in a node's hash.
-const STAT_BYTES: usize = 60;
+const STAT_BYTES: usize = StatPersisted::ENCODED_BYTES;
 /// Path, data and stat are copied together up to this length, so that one call hashes them: three short calls cost twice as much.
 const COPIED_BYTES_MAX: usize = 256;
 
@@ -46,6 +45,7 @@ fn is_hashed(path: &str) -> bool {
     !path.starts_with("/zookeeper/")
 }
 
+/// A stat as Apache hashes it. Unlike in a snapshot, `pzxid` comes third.
 #[inline(always)]
 fn stat_bytes(stat: &StatPersisted) -> [u8; STAT_BYTES] {
     let mut bytes = [0; STAT_BYTES];
@@ -61,7 +61,7 @@ fn stat_bytes(stat: &StatPersisted) -> [u8; STAT_BYTES] {
     bytes
 }
 
-/// The digest of one node.
+/// The CRC that a node contributes to the digest.
 #[inline(always)]
 pub(crate) fn node_crc(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
     if is_hashed(path) { crc_of(path, data, stat) } else { 0 }
@@ -137,15 +137,15 @@ pub(crate) struct PlannedCrc {
     pub(crate) before: u32,
     pub(crate) after: u32,
     /// The counters that go with `after`.
-    pub(crate) children: Children,
+    pub(crate) counters: ChildCounters,
 }
 
-/// Recomputes the digest of one node.
-pub(crate) fn node_digest(node: &NodeRef<'_>) -> u64 {
+/// Recomputes a node's CRC from its contents, without using the stored one.
+pub(crate) fn recompute_crc(node: &NodeRef<'_>) -> u64 {
     node_crc(node.path(), node.data(), &node.persisted()).into()
 }
 
-/// By how much a node's digest changes if its path is hashed as ASCII.
+/// By how much a node's CRC changes if its path is hashed as ASCII.
 #[cold]
 fn ascii_offset_of(node: &NodeRef<'_>) -> i64 {
     let path = node.path();
@@ -201,7 +201,7 @@ pub(crate) struct Digests {
     /// The tree was loaded from a snapshot that may already contain any number of the next transactions.
     is_fuzzy: bool,
     /// The last transaction whose digest was compared, or else that of the loaded snapshot.
-    compared: Zxid,
+    last_compared: Zxid,
     /// The number of compared digests, without those of transactions that were prepared here.
     comparisons: u64,
     difference: Option<DigestDifference>,
@@ -210,7 +210,7 @@ pub(crate) struct Digests {
     mismatches: u64,
     last_mismatch: Option<Zxid>,
     log: VecDeque<LoggedDigest>,
-    stats: StatHasher,
+    stat_hasher: StatHasher,
 }
 
 impl Digests {
@@ -226,7 +226,7 @@ impl Digests {
     /// Like `crc`, but from the node's [`content_crc`].
     #[inline(always)]
     pub(crate) fn crc_of_content(&self, path: &str, content_crc: u32, stat: &StatPersisted) -> u32 {
-        if self.is_enabled && is_hashed(path) { content_crc ^ self.stats.of(stat) } else { 0 }
+        if self.is_enabled && is_hashed(path) { content_crc ^ self.stat_hasher.of(stat) } else { 0 }
     }
 
     /// The new CRC of a node whose stat changes, and whose CRC was `crc`.
@@ -238,23 +238,22 @@ impl Digests {
         before: &StatPersisted,
         after: &StatPersisted,
     ) -> u32 {
-        if self.is_enabled && is_hashed(path) { crc ^ self.stats.between(before, after) } else { 0 }
+        if self.is_enabled && is_hashed(path) { crc ^ self.stat_hasher.between(before, after) } else { 0 }
     }
 
-    /// Replaces a node's CRC in the prepared sum. The CRC of a missing node is 0.
-    pub(crate) fn prepare(&mut self, before: u32, after: u32) {
+    /// The CRC of a missing node is 0.
+    pub(crate) fn replace_prepared_crc(&mut self, before: u32, after: u32) {
         self.prepared = self.prepared.wrapping_sub(before.into()).wrapping_add(after.into());
     }
 
-    /// Replaces a node's CRC in the applied sum.
-    pub(crate) fn apply(&mut self, before: u32, after: u32) {
+    pub(crate) fn replace_applied_crc(&mut self, before: u32, after: u32) {
         self.applied = self.applied.wrapping_sub(before.into()).wrapping_add(after.into());
     }
 
     /// Maintains `ascii_offset`. Call it with -1 before a node changes or is deleted, and with 1 once the
     /// node has its new CRC.
     #[inline(always)]
-    pub(crate) fn count_as_ascii(&mut self, node: &NodeRef<'_>, sign: i64) {
+    pub(crate) fn update_ascii_offset(&mut self, node: &NodeRef<'_>, sign: i64) {
         if let Some(offset) = self.ascii_offset.get_mut() {
             *offset += sign * ascii_offset_of(node);
         }
@@ -263,10 +262,10 @@ impl Digests {
     /// Gives a node whose stat changes its new CRC.
     #[inline(always)]
     pub(crate) fn apply_stat(&mut self, node: &NodeRef<'_>, crc: u32) {
-        self.count_as_ascii(node, -1);
-        self.apply(node.crc(), crc);
+        self.update_ascii_offset(node, -1);
+        self.replace_applied_crc(node.crc(), crc);
         node.set_crc(crc);
-        self.count_as_ascii(node, 1);
+        self.update_ascii_offset(node, 1);
     }
 
     /// Whether `digest` is that of the applied nodes, with their paths in UTF-8 or in ASCII.
@@ -277,20 +276,20 @@ impl Digests {
         offset == 0 || offset == *self.ascii_offset.get_or_init(walk)
     }
 
-    /// Updates the CRC of `parent`, whose counters are about to become `children`.
+    /// Updates the CRC of `parent`, whose counters are about to become `counters`.
     #[inline(always)]
-    pub(crate) fn apply_children(
+    pub(crate) fn apply_counters(
         &mut self,
         parent: &NodeRef<'_>,
-        children: Children,
+        counters: ChildCounters,
         planned: Option<PlannedCrc>,
     ) {
         if !self.is_enabled {
             return;
         }
-        let Children { cversion, pzxid } = children;
+        let ChildCounters { cversion, pzxid } = counters;
         let crc = match planned {
-            Some(planned) if planned.before == parent.crc() && planned.children == children => planned.after,
+            Some(planned) if planned.before == parent.crc() && planned.counters == counters => planned.after,
             _ => {
                 let before = parent.persisted();
                 self.crc_of_stat(
@@ -320,9 +319,9 @@ impl Digests {
             (_, Some(content_crc)) => self.crc_of_content(node.path(), content_crc, &node.persisted()),
             _ => node_crc(node.path(), node.data(), &node.persisted()),
         };
-        self.apply(node.crc(), crc);
+        self.replace_applied_crc(node.crc(), crc);
         node.set_crc(crc);
-        self.count_as_ascii(node, 1);
+        self.update_ascii_offset(node, 1);
     }
 
     /// Call this when no prepared transaction remains unapplied.
@@ -344,7 +343,7 @@ impl Digests {
             return;
         }
         if is_prepared_here {
-            self.settle();
+            self.count_suspect();
         }
         let digest = digest.filter(|digest| digest.version == DIGEST_VERSION);
         if let Some(expected) = self.expected {
@@ -369,25 +368,25 @@ impl Digests {
             true => (self.suspect, self.difference) = (None, None),
             false => self.note_mismatch(zxid, (self.applied as i64).wrapping_sub(digest.digest)),
         }
-        self.compared = zxid;
+        self.last_compared = zxid;
         self.comparisons += u64::from(!is_prepared_here);
     }
 
     #[cold]
     fn note_mismatch(&mut self, zxid: Zxid, delta: i64) {
-        let after = self.difference.map_or(self.compared, |earlier| earlier.after);
+        let after = self.difference.map_or(self.last_compared, |earlier| earlier.after);
         self.difference = Some(DigestDifference { after, delta });
         if self.is_fuzzy {
             self.suspect = Some(zxid);
         } else {
-            self.settle();
+            self.count_suspect();
             self.mismatches += 1;
             self.last_mismatch = Some(zxid);
         }
     }
 
     /// Counts a suspected mismatch, because no later transaction can explain it.
-    fn settle(&mut self) {
+    fn count_suspect(&mut self) {
         self.is_fuzzy = false;
         if let Some(zxid) = self.suspect.take() {
             self.mismatches += 1;
@@ -405,7 +404,7 @@ impl Tree {
 
     /// Computes the digest by a walk over all nodes, to test the running sum. A snapshot does that too.
     pub fn recounted_digest(&self) -> i64 {
-        all_nodes(&self.znodes).map(|node| node_digest(&node)).fold(0, u64::wrapping_add) as i64
+        all_nodes(&self.znodes).map(|node| recompute_crc(&node)).fold(0, u64::wrapping_add) as i64
     }
 
     /// Whether another server with an equal tree can have this digest. Use it in place of a comparison with [`Tree::digest`].
@@ -445,11 +444,11 @@ impl Tree {
     /// Replaying that transaction changes nothing, and the tree is correct after it. (Apache itself then
     /// counts one or two mismatches.)
     pub fn expect_digest(&mut self, zxid: Zxid, version: i32, digest: i64) {
-        self.digests.compared = self.last_applied;
+        self.digests.last_compared = self.last_applied;
         // Ignore a digest that is older than the snapshot, or that of a tree without transactions. Apache may
         // write either.
-        let is_void = zxid < self.last_applied || zxid <= Zxid::ZERO;
-        if is_void || version != DIGEST_VERSION || !self.digests.is_enabled {
+        let is_ignored = zxid < self.last_applied || zxid <= Zxid::ZERO;
+        if is_ignored || version != DIGEST_VERSION || !self.digests.is_enabled {
             return;
         }
         if zxid > self.last_applied {
@@ -462,13 +461,13 @@ impl Tree {
     /// For a snapshot without a digest, such as a leader's. Apache writes it while transactions are applied, so it may contain
     /// parts of the next ones. Until [`Tree::settle_digest`], a mismatch is forgotten if a later digest matches.
     pub fn expect_fuzzy(&mut self) {
-        (self.digests.is_fuzzy, self.digests.compared) = (true, self.last_applied);
+        (self.digests.is_fuzzy, self.digests.last_compared) = (true, self.last_applied);
     }
 
     /// The last transaction whose digest was compared with this tree's, and the difference if there was one.
     #[inline]
     pub fn digest_comparison(&self) -> (Zxid, Option<DigestDifference>) {
-        (self.digests.compared, self.digests.difference.filter(|_| !self.digests.is_fuzzy))
+        (self.digests.last_compared, self.digests.difference.filter(|_| !self.digests.is_fuzzy))
     }
 
     /// Whether a snapshot of this tree has found znodes that do not match the running digest: damaged memory.
@@ -480,7 +479,7 @@ impl Tree {
     /// Counts a difference from [`Tree::expect_digest`] as a mismatch. Call this when no transaction is left
     /// that could explain it.
     pub fn settle_digest(&mut self) {
-        self.digests.settle();
+        self.digests.count_suspect();
     }
 }
 

@@ -86,7 +86,6 @@ impl Span {
     }
 }
 
-/// The data that a part stores.
 #[derive(Clone, Copy)]
 pub(crate) struct PartData<'a> {
     pub(crate) data: Option<&'a [u8]>,
@@ -151,7 +150,6 @@ pub(crate) enum PartKind {
     },
 }
 
-/// The session that an operation needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NeededSession {
     None,
@@ -230,7 +228,7 @@ impl DraftMode {
         Some(Self { sequential, kind })
     }
 
-    pub(crate) fn needs(self) -> NeededSession {
+    pub(crate) fn needed_session(self) -> NeededSession {
         if self.kind == ModeKind::Ephemeral { NeededSession::Global } else { NeededSession::Any }
     }
 }
@@ -258,7 +256,6 @@ impl Part {
     }
 }
 
-/// A request that is being drafted.
 struct DraftSource<'a> {
     body: &'a Bytes,
     decoder: Decoder<'a>,
@@ -356,11 +353,10 @@ impl Drafter {
     ) -> Part {
         let refused = |needs, error| PartKind::Refused { needs, error };
         let (path, kind): (&str, _) = match request {
-            Request::Create(_, create) => (
-                &create.path,
-                self.create(op, create, identities)
-                    .map_or_else(|(needs, error)| refused(needs, error), PartKind::Create),
-            ),
+            Request::Create(_, create) => match self.create(op, create, identities) {
+                Ok(drafted) => (&create.path, PartKind::Create(drafted)),
+                Err((needs, error)) => (&create.path, refused(needs, error)),
+            },
             // The checks of row T29 that need no tree.
             Request::Delete(delete) => (
                 &delete.path,
@@ -390,7 +386,7 @@ impl Drafter {
         Part { path, hash, kind }
     }
 
-    /// The checks of a create that need no tree: the first third of row T28.
+    /// Makes those checks of a create that need no tree (T28).
     fn create(
         &self,
         op: OpCode,
@@ -410,7 +406,7 @@ impl Drafter {
             _ if op == OpCode::CreateTtl => return Err(bad_arguments),
             ModeKind::Persistent | ModeKind::Ephemeral | ModeKind::Container => {}
         }
-        let parent = self.parent(&create.path).ok_or((mode.needs(), ErrorCode::BAD_ARGUMENTS))?;
+        let parent = self.parent(&create.path).ok_or((mode.needed_session(), ErrorCode::BAD_ARGUMENTS))?;
         let options = match create.acl.as_deref() {
             Some([only]) if *only == Acl::OPEN && ttl_ms < 0 => None,
             wanted => {
@@ -418,7 +414,8 @@ impl Drafter {
                     Some((acl, counter)) => (Some(acl), Some(counter)),
                     None => (wanted, None),
                 };
-                let fixed = self.fix_up(wanted, identities).map_err(|error| (mode.needs(), error))?;
+                let fixed =
+                    self.fix_up(wanted, identities).map_err(|error| (mode.needed_session(), error))?;
                 Some(Box::new(CreateOptions {
                     acl: fixed.into_iter().map(Acl::into_owned).collect(),
                     ttl_ms,
@@ -486,8 +483,8 @@ pub(crate) fn op_in_multi(part: &Request<'_>) -> Option<OpCode> {
         (OpCode::CreateTtl, Some(ModeKind::Ttl)) => Some(*op),
         (OpCode::CreateTtl, Some(ModeKind::Container)) => Some(OpCode::CreateContainer),
         (OpCode::CreateTtl, _) => Some(OpCode::Create),
-        // Java's CreateOptions has no create without a list.
         (_, None | Some(ModeKind::Ttl)) => None,
+        // Java's `CreateOptions` refuses a null ACL.
         (_, _) if create.acl.is_none() => None,
         (_, Some(ModeKind::Container)) => Some(OpCode::CreateContainer),
         (_, Some(ModeKind::Persistent | ModeKind::Ephemeral)) => Some(*op),

@@ -61,7 +61,7 @@ use acl_table::AclTable;
 use digest::Digests;
 use draft::{Drafter, Parts};
 use overlay::Overlay;
-use owned::{Owned, Owner};
+use owned::{OwnedPaths, Owner};
 use quota::Quotas;
 use std::sync::{Arc, atomic};
 use watch::Interest;
@@ -109,7 +109,7 @@ pub struct Tree {
     config: TreeConfig,
     znodes: Znodes,
     acls: AclTable,
-    owned: Owned,
+    owned: OwnedPaths,
     sessions: Sessions,
     overlay: Overlay,
     interest: Arc<Interest>,
@@ -144,7 +144,8 @@ impl Tree {
         self.data_bytes = self.data_bytes - before + text.len() as u64;
     }
 
-    /// The configuration in `/zookeeper/config`, unless there is none or a client has overwritten it.
+    /// The membership in `/zookeeper/config`, unless there is none or a client has overwritten it. The
+    /// server's own writes give that node the version -1.
     pub fn members(&self) -> Option<Ensemble> {
         let node = self.node(path::CONFIG).filter(|node| node.persisted().version == -1)?;
         Ensemble::parse(str::from_utf8(node.data()?).ok()?)
@@ -181,7 +182,7 @@ impl Tree {
             refused_sequentials: Vec::new(),
             znodes,
             acls: AclTable::new(seed),
-            owned: Owned::default(),
+            owned: OwnedPaths::default(),
             sessions: Sessions::default(),
             overlay: Overlay::default(),
             interest: Interest::new(),
@@ -194,14 +195,14 @@ impl Tree {
     /// A reader for one core, at the last applied transaction. It must [`publish`](Reader::publish) once a
     /// turn, because the versions that it might need are kept until then.
     pub fn reader(&mut self) -> Reader {
-        Reader::new(self.znodes.reading(false, None), &self.interest, &self.drafter)
+        Reader::new(self.znodes.new_reader(false, None), &self.interest, &self.drafter)
     }
 
     /// An idle reader for a client core, which may be [evicted](Self::evict).
     pub fn reader_of(&mut self, core: u16) -> Reader {
-        let mut reading = self.znodes.reading(false, Some(core));
-        reading.idle();
-        Reader::new(reading, &self.interest, &self.drafter)
+        let mut znodes = self.znodes.new_reader(false, Some(core));
+        znodes.idle();
+        Reader::new(znodes, &self.interest, &self.drafter)
     }
 
     /// Stops keeping old versions for a stalled core. Its [idle](Reader::idle) reader cannot be activated
@@ -262,7 +263,7 @@ impl Tree {
 
     /// The paths of a session's ephemerals, in path order; getEphemerals (OP25) filters them by prefix.
     pub fn ephemerals_of(&self, session: SessionId) -> impl Iterator<Item = &str> {
-        self.owned.of(session)
+        self.owned.ephemerals(session)
     }
 
     /// The sessions that own ephemerals, ordered by id. After a load, some of them may no longer exist (S8).

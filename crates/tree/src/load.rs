@@ -7,7 +7,7 @@ use crate::{
     digest::node_crc,
     owned::Owner,
     path,
-    snapshot::{SnapshotNode, decode_acl, decode_count, misplaced},
+    snapshot::{SnapshotNode, decode_acl, decode_count, misplaced_node},
     znodes::{Key, PathHasher},
 };
 use hashbrown::HashMap;
@@ -15,7 +15,7 @@ use zkfast_wire::{Acl, DecodeError, Decoder, Id, Perms, SessionId, StatPersisted
 
 /// The ACL of a node whose ACL id is missing from the snapshot's map (P30, ZOOKEEPER-4846). It allows only
 /// super users, until the replay of the log restores the real ACL.
-const MISSING: Acl<'static> = Acl { perms: Perms(0), id: Id::new("world", "anyone") };
+const MISSING_ACL: Acl<'static> = Acl { perms: Perms(0), id: Id::new("world", "anyone") };
 
 /// Bytes of the snapshot in one batch: about a millisecond of work, so that threads rarely wake each other.
 const BATCH_BYTES: usize = 256 << 10;
@@ -90,10 +90,10 @@ impl<'a> NodeDecoder<'a> {
 pub struct TreeLoader {
     tree: Tree,
     /// The ACLs, by their ids in the snapshot.
-    lists: HashMap<i64, NodeAcl>,
+    acls: HashMap<i64, NodeAcl>,
     snapshot_bytes: usize,
     /// The number of znodes for which the table was last sized.
-    expected: usize,
+    table_capacity: usize,
 }
 
 impl TreeLoader {
@@ -107,15 +107,15 @@ impl TreeLoader {
             tree.sessions.put(session, decoder.i32("image.sessions.timeout")?);
         }
         let count = decode_count(&mut decoder, "image.acls")?;
-        let mut lists = HashMap::with_capacity(count);
+        let mut acls = HashMap::with_capacity(count);
         for _ in 0..count {
             let id = decoder.i64("image.acls.id")?;
             let list = decode_acl(&mut decoder)?;
             // Apache numbers the open list like any other when a client sent it.
-            lists.insert(id, (*list != [Acl::OPEN]).then(|| tree.acls.adopt(id, &list)));
+            acls.insert(id, (*list != [Acl::OPEN]).then(|| tree.acls.adopt(id, &list)));
         }
         Ok((
-            Self { tree, lists, snapshot_bytes: bytes.len(), expected: 0 },
+            Self { tree, acls, snapshot_bytes: bytes.len(), table_capacity: 0 },
             NodeDecoder { decoder, config, has_ended: false },
         ))
     }
@@ -125,11 +125,12 @@ impl TreeLoader {
         // Inserting into a table that is always nearly full would take a third of the instructions. A
         // snapshot does not state its number of znodes, so extrapolate it from the bytes read so far.
         let count = self.tree.znodes.count();
-        if let Some(HashedNode { node, .. }) = nodes.first().filter(|_| count > self.expected.max(SIZED_FROM))
+        if let Some(HashedNode { node, .. }) =
+            nodes.first().filter(|_| count > self.table_capacity.max(SIZED_FROM))
         {
             let expected = (self.snapshot_bytes / (node.offset / count)).min(8 * count);
             if expected > count + count / 4 {
-                self.expected = expected;
+                self.table_capacity = expected;
                 self.tree.znodes.resize_table(expected);
             }
         }
@@ -137,13 +138,13 @@ impl TreeLoader {
             if let Some(ahead) = nodes.get(index + PREFETCHED_AHEAD) {
                 self.tree.znodes.prefetch_entry(ahead.hash);
             }
-            let list = match self.lists.get(&node.list) {
+            let list = match self.acls.get(&node.acl_id) {
                 Some(list) => list.clone(),
-                None if node.list == OPEN_ID => None,
-                None => self.tree.acls.intern(&[MISSING]),
+                None if node.acl_id == OPEN_ID => None,
+                None => self.tree.acls.intern(&[MISSING_ACL]),
             };
             if !self.tree.load_node(hashed, list) {
-                return Err(misplaced(&node.path, node.offset));
+                return Err(misplaced_node(&node.path, node.offset));
             }
         }
         Ok(())
@@ -152,10 +153,12 @@ impl TreeLoader {
     /// Returns the tree, and the number of bytes that the decoder has consumed.
     pub fn finish(mut self, nodes: &NodeDecoder<'_>) -> Result<(Tree, usize), SnapshotDecodeError> {
         assert!(nodes.has_ended);
+        // `data_bytes` is 0 only if the snapshot has no root.
         if self.tree.data_bytes == 0 {
-            return Err(misplaced(path::ROOT, nodes.decoder.offset()));
+            return Err(misplaced_node(path::ROOT, nodes.decoder.offset()));
         }
-        if self.tree.znodes.count() < self.expected - self.expected / 16 {
+        // Shrink the table if the extrapolation was too high by more than 1/16.
+        if self.tree.znodes.count() < self.table_capacity - self.table_capacity / 16 {
             self.tree.znodes.resize_table(0);
         }
         self.tree.add_system_nodes();
@@ -172,7 +175,7 @@ impl Tree {
         let open = [path::ROOT, path::ZOOKEEPER, path::QUOTA].map(|path| (path, 0, None));
         for (path, aversion, acl) in open.into_iter().chain([(path::CONFIG, -1, readable)]) {
             let stat = StatPersisted { aversion, ..StatPersisted::default() };
-            let node = SnapshotNode { offset: 0, path: path.into(), data: Some(&[]), list: OPEN_ID, stat };
+            let node = SnapshotNode { offset: 0, path: path.into(), data: Some(&[]), acl_id: OPEN_ID, stat };
             self.load_node(&HashedNode::new(node, &self.config), acl);
         }
         self.digests.forget_prepared();
@@ -187,7 +190,8 @@ impl Tree {
         // `data_bytes` is 0 until the root is loaded.
         if self.data_bytes > 0 {
             let (key, parent) = (Key { path, hash }, Key { path: &path[..parent.0], hash: parent.1 });
-            let Some(mut parent) = self.znodes.node_mut(parent).filter(|parent| parent.other(key).is_none())
+            let Some(mut parent) =
+                self.znodes.node_mut(parent).filter(|parent| parent.find_node(key).is_none())
             else {
                 return false;
             };
@@ -203,7 +207,7 @@ impl Tree {
         } else {
             return false;
         }
-        self.digests.apply(0, crc);
+        self.digests.replace_applied_crc(0, crc);
         true
     }
 }

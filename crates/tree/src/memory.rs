@@ -75,9 +75,9 @@ impl Tree {
     /// A reader that stays at the last applied transaction, and retains only the versions that it sees. It is
     /// *optional*: the server cancels it instead of slowing writes for it.
     pub fn pinned_reader(&mut self) -> Reader {
-        let reading = self.znodes.reading(true, None);
-        reading.make_optional();
-        Reader::new(reading, &self.interest, &self.drafter)
+        let znodes = self.znodes.new_reader(true, None);
+        znodes.make_optional();
+        Reader::new(znodes, &self.interest, &self.drafter)
     }
 
     /// The snapshots and pinned readers that are in progress, with the memory that each retains.
@@ -107,8 +107,7 @@ impl Tree {
         self.znodes.set_moving_acls(false);
     }
 
-    /// The free memory among the ACLs that [`defragment`](Self::defragment) can gather, as an estimate in
-    /// bytes.
+    /// The estimated free bytes among the ACLs that [`defragment`](Self::defragment) can gather.
     pub fn acl_gap_bytes(&self) -> u64 {
         self.acls.gap_bytes()
     }
@@ -170,10 +169,7 @@ impl Tree {
         let key = self.znodes.key(path);
         match self.overlay.get(key) {
             Some(pending) => pending.exists.then(|| pending.clone()),
-            None => self
-                .znodes
-                .node_and_bookmark(key, None)
-                .map(|(node, bookmark)| PendingZnode::of(&node, bookmark)),
+            None => self.znodes.node_and_bookmark(key, None).map(|(node, at)| PendingZnode::of(&node, at)),
         }
     }
 
@@ -191,7 +187,7 @@ impl Tree {
                 let is_deleted = |path: &str| deleted.contains(path);
                 let growth = |part: &&Request<'_>| match part {
                     // The old data has been subtracted with the delete.
-                    Request::SetData(set) if is_deleted(&set.path) => length(set.data),
+                    Request::SetData(set) if is_deleted(&set.path) => data_length(set.data),
                     part => self.growth(part),
                 };
                 parts.iter().map(growth).sum::<i64>() > 0
@@ -220,27 +216,26 @@ impl Tree {
             Request::Create(_, create) => {
                 let acl = create.acl.as_deref().unwrap_or_default();
                 let owned = if is_persistent(create.flags) { 0 } else { owned_bytes(&create.path) };
-                znode(&create.path, length(create.data)) + owned + self.new_acl_bytes(acl)
+                znode(&create.path, data_length(create.data)) + owned + self.new_acl_bytes(acl)
             }
             Request::Delete(delete) => self.prepared_znode(&delete.path).map_or(0, |node| {
                 let owned = if node.owner == Owner::Nobody { 0 } else { owned_bytes(&delete.path) };
                 -znode(&delete.path, node.data_bytes as i64) - owned
             }),
-            Request::SetData(set) => (length(set.data)
-                - self.prepared_znode(&set.path).map_or(0, |node| node.data_bytes as i64))
-            .max(0),
+            Request::SetData(set) => {
+                let before = self.prepared_znode(&set.path).map_or(0, |node| node.data_bytes);
+                (data_length(set.data) - before as i64).max(0)
+            }
             Request::SetAcl(set) => self.prepared_znode(&set.path).map_or(0, |node| {
-                let freed = match node.acl {
-                    // The count includes only applied znodes.
-                    Some(prepared) => {
-                        prepared.filter(|list| list.znode_count() == 0).map(|list| acl_bytes(&list.entries))
-                    }
-                    None => self.node(&set.path).and_then(|node| {
-                        node.acl_list()
-                            .filter(|list| list.znode_count() == 1)
-                            .map(|list| acl_bytes(&list.entries))
-                    }),
+                // The old ACL is freed if no other znode has it. The count includes only applied znodes.
+                let freed = match &node.acl {
+                    Some(prepared) => prepared.as_deref().filter(|list| list.znode_count() == 0),
+                    None => self
+                        .node(&set.path)
+                        .and_then(|node| node.acl_list())
+                        .filter(|list| list.znode_count() == 1),
                 };
+                let freed = freed.map(|list| acl_bytes(&list.entries));
                 self.new_acl_bytes(set.acl.as_deref().unwrap_or_default()) - freed.unwrap_or(0) as i64
             }),
             Request::Check(_) | Request::Multi(_) | system_write!() | not_a_write!() => 0,
@@ -258,7 +253,7 @@ fn owned_bytes(path: &str) -> i64 {
     OWNED_BYTES as i64 + path.len() as i64
 }
 
-fn length(data: Option<&[u8]>) -> i64 {
+fn data_length(data: Option<&[u8]>) -> i64 {
     data.map_or(0, <[u8]>::len) as i64
 }
 

@@ -20,7 +20,6 @@ use zkfast_wire::{SessionId, StatPersisted, Zxid};
 
 /// Entries that an empty overlay keeps memory for.
 const CAPACITY_KEPT: usize = 1 << 14;
-/// The capacity of the first ring.
 const CAPACITY_MIN: usize = 64;
 /// With this many hash chains for each position in the ring, most chains are empty.
 const CHAINS_PER_POSITION: usize = 4;
@@ -33,7 +32,6 @@ pub(crate) struct PendingZnode {
     /// Its `ephemeral_owner` is the stored form of `owner`.
     pub(crate) stat: StatPersisted,
     pub(crate) children: i32,
-    /// Length of the data.
     pub(crate) data_bytes: usize,
     pub(crate) owner: Owner,
     /// The node's contribution to the digest.
@@ -133,12 +131,12 @@ pub(crate) struct Overlay {
     /// The number of the newest entry.
     pushed: u64,
     /// The number of the last entry that [`next_group`](Self::next_group) has returned.
-    grouped: u64,
+    prefetched_through: u64,
     /// Prepared creations and closings of sessions: true while the session lives.
     sessions: HashMap<SessionId, (Zxid, bool)>,
     session_order: VecDeque<(Zxid, SessionId)>,
     /// An upper bound for the entries that hold a prepared ephemeral.
-    ephemerals: usize,
+    ephemeral_entries: usize,
 }
 
 impl Overlay {
@@ -203,7 +201,7 @@ impl Overlay {
         if self.pushed - self.popped == self.ring.len() as u64 {
             self.grow();
         }
-        self.ephemerals += usize::from(matches!(entry.pending.owner, Owner::Session(_)));
+        self.ephemeral_entries += usize::from(matches!(entry.pending.owner, Owner::Session(_)));
         self.pushed += 1;
         let (position, chain) = (self.position(self.pushed), self.chain(entry.hash));
         let older = std::mem::replace(&mut self.chains[chain], self.pushed);
@@ -226,7 +224,6 @@ impl Overlay {
         }
     }
 
-    /// The oldest entry.
     #[inline(always)]
     pub(crate) fn oldest(&self) -> Option<&Entry> {
         Some(&self.ring.get(self.position(self.popped + 1))?.as_ref()?.entry)
@@ -236,11 +233,11 @@ impl Overlay {
     /// oldest.
     #[inline(always)]
     pub(crate) fn next_group(&mut self, count: u64) -> Option<impl Iterator<Item = &Entry>> {
-        if self.popped < self.grouped {
+        if self.popped < self.prefetched_through {
             return None;
         }
-        self.grouped = self.pushed.min(self.popped + count);
-        Some((self.popped..self.grouped).map(|before| &self.at(before + 1).entry))
+        self.prefetched_through = self.pushed.min(self.popped + count);
+        Some((self.popped..self.prefetched_through).map(|before| &self.at(before + 1).entry))
     }
 
     /// Prefetches the start of the chain for this hash.
@@ -263,7 +260,7 @@ impl Overlay {
 
     /// `Some(true)` if the session's last prepared transaction creates it, and `Some(false)` if it closes it.
     #[inline(always)]
-    pub(crate) fn session(&self, session: SessionId) -> Option<bool> {
+    pub(crate) fn is_session_alive(&self, session: SessionId) -> Option<bool> {
         if self.sessions.is_empty() {
             return None;
         }
@@ -283,7 +280,7 @@ impl Overlay {
 
     /// The prepared ephemerals of a session, in path order.
     pub(crate) fn ephemerals_of(&self, session: SessionId) -> Vec<&str> {
-        if self.ephemerals == 0 {
+        if self.ephemeral_entries == 0 {
             return Vec::new();
         }
         let is_owned = |pending: &PendingZnode| pending.exists && pending.owner == Owner::Session(session);
@@ -299,7 +296,7 @@ impl Overlay {
 
     /// Removes the entries up to transaction `zxid`, which has been applied.
     #[inline]
-    pub(crate) fn applied(&mut self, zxid: Zxid) {
+    pub(crate) fn remove_applied(&mut self, zxid: Zxid) {
         let is_next_later = self.oldest().is_some_and(|next| next.zxid > zxid);
         if !is_next_later || !self.session_order.is_empty() {
             self.drop_through(zxid);
@@ -317,7 +314,7 @@ impl Overlay {
             }
         }
         if self.popped == self.pushed {
-            self.ephemerals = 0;
+            self.ephemeral_entries = 0;
             if self.ring.len() > CAPACITY_KEPT {
                 (self.ring, self.chains) = Default::default();
             }

@@ -9,9 +9,8 @@ pub use zkfast_mvcc::Owner;
 pub(crate) use zkfast_mvcc::TTL_MS_MAX;
 use zkfast_wire::SessionId;
 
-/// The paths of these znodes, by their [`Owner`].
 #[derive(Debug, Default)]
-pub(crate) struct Owned {
+pub(crate) struct OwnedPaths {
     ephemerals: HashMap<SessionId, BTreeSet<Box<str>>>,
     pub(crate) ephemeral_count: usize,
     /// The total length of all paths in the lists.
@@ -22,7 +21,7 @@ pub(crate) struct Owned {
     pub(crate) ttls_deleted: u64,
 }
 
-impl Owned {
+impl OwnedPaths {
     pub(crate) fn insert(&mut self, owner: Owner, path: &str) {
         let is_new = match owner {
             Owner::Nobody => return,
@@ -70,13 +69,12 @@ impl Owned {
         paths.into_iter()
     }
 
-    /// Number of a session's ephemerals.
     pub(crate) fn count_of(&self, session: SessionId) -> usize {
         self.ephemerals.get(&session).map_or(0, BTreeSet::len)
     }
 
     /// The ephemerals of a session, in path order.
-    pub(crate) fn of(&self, session: SessionId) -> impl Iterator<Item = &str> {
+    pub(crate) fn ephemerals(&self, session: SessionId) -> impl Iterator<Item = &str> {
         self.ephemerals.get(&session).into_iter().flatten().map(|path| &**path)
     }
 
@@ -101,7 +99,6 @@ impl Owned {
         .map(|path| &**path)
     }
 
-    /// Number of containers and TTL nodes.
     pub(crate) fn reapable_count(&self) -> usize {
         self.containers.len() + self.ttls.len()
     }

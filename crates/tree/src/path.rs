@@ -11,7 +11,7 @@ pub(crate) const QUOTA: &str = "/zookeeper/quota";
 /// The membership (T44).
 pub const CONFIG: &str = "/zookeeper/config";
 
-/// Bytes of a sequence number, unless it has overflowed.
+/// Bytes of a sequence number. A negative one of ten digits takes one more.
 pub(crate) const SEQUENCE_BYTES: usize = 10;
 
 /// Whether `path` is a full, valid path of a znode (T1, Java's `PathUtils.validatePath`).

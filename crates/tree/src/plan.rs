@@ -11,7 +11,7 @@ use crate::{
     digest::{DIGEST_VERSION, PlannedCrc},
     overlay::{Entry, PendingZnode, PlannedAction},
     owned::Owner,
-    znodes::{Children, Key, NewNode},
+    znodes::{ChildCounters, Key, NewNode},
 };
 use zkfast_wire::{OpCode, TxnHeader, Zxid, txn::TxnDigest};
 
@@ -39,13 +39,7 @@ impl Tree {
         changes: &mut Changes,
     ) -> TxnHeader {
         let header = TxnHeader::leading(record).expect("a prepared record");
-        let context = TxnContext {
-            record,
-            buffer: None,
-            session: header.session,
-            zxid: header.zxid,
-            time_ms: header.time_ms,
-        };
+        let context = TxnContext::new(&header, record, None);
         match (header.kind, answer) {
             (OpCode::Multi, answer) => self.apply_planned_multi(context, changes, answer),
             (_, Some(answer)) => self.apply_planned(
@@ -94,8 +88,8 @@ impl Tree {
     fn apply_planned(&mut self, context: TxnContext<'_>, changes: &mut Changes, answer: impl FnOnce(Answer)) {
         let Entry { path, hash, action, crc_before, pending, .. } = self.next_entry(context);
         let PendingZnode { stat, crc, bookmark, acl: _unused, .. } = pending;
-        let children = Children { cversion: stat.cversion, pzxid: stat.pzxid };
-        let crc = Some(PlannedCrc { before: crc_before, after: crc, children });
+        let counters = ChildCounters { cversion: stat.cversion, pzxid: stat.pzxid };
+        let crc = Some(PlannedCrc { before: crc_before, after: crc, counters });
         let target = ChangedNode { key: Key { path: &path, hash }, bookmark, crc, content_crc: None };
         match action {
             PlannedAction::SetData { data } => {
@@ -107,7 +101,7 @@ impl Tree {
                     Err(error) => answer(Answer::Error(error)),
                 }
             }
-            PlannedAction::Parent => self.apply_planned_child(context, &target, children, changes, answer),
+            PlannedAction::Parent => self.apply_planned_child(context, &target, counters, changes, answer),
             PlannedAction::Check => answer(Answer::Empty),
             PlannedAction::Unplanned | PlannedAction::Create { .. } | PlannedAction::Delete => {
                 unreachable!("a plan has a parent before each child")
@@ -115,19 +109,19 @@ impl Tree {
         }
     }
 
-    /// Creates or deletes a child of `parent`, whose counters become `children`.
+    /// Creates or deletes a child of `parent`, whose counters become `counters`.
     #[inline(always)]
     fn apply_planned_child(
         &mut self,
         context: TxnContext<'_>,
         parent: &ChangedNode<'_>,
-        children: Children,
+        counters: ChildCounters,
         changes: &mut Changes,
         answer: impl FnOnce(Answer),
     ) {
         let Entry { path, hash, action, crc_before, pending, .. } = self.next_entry(context);
         let PendingZnode { stat, crc, bookmark, acl, .. } = pending;
-        let crc = Some(PlannedCrc { before: crc_before, after: crc, children });
+        let crc = Some(PlannedCrc { before: crc_before, after: crc, counters });
         let target = ChangedNode { key: Key { path: &path, hash }, bookmark, crc, content_crc: None };
         let PlannedAction::Create { data, has_stat } = action else {
             return match self.delete(context.zxid, target, parent) {
@@ -145,7 +139,7 @@ impl Tree {
             acl: acl.expect("a new znode has an ACL"),
             data: data.of(context.record),
         };
-        match self.create(target, new_node, parent, children.cversion, has_stat) {
+        match self.create(target, new_node, parent, counters.cversion, has_stat) {
             Ok((stat, acl, parent_acl)) => {
                 answer(Answer::Created { path: path.clone(), stat });
                 changes.push(Change { path, kind: ChangeKind::Created, acl, parent_acl });
@@ -157,7 +151,7 @@ impl Tree {
     #[inline(always)]
     fn next_entry(&mut self, context: TxnContext<'_>) -> Entry {
         if let Some(group) = self.overlay.next_group(PREFETCHED_TOGETHER) {
-            self.znodes.prefetch_marked(group.map(|entry| (entry.hash, entry.pending.bookmark)));
+            self.znodes.prefetch_bookmarked(group.map(|entry| (entry.hash, entry.pending.bookmark)));
         }
         let entry = self.overlay.pop();
         assert!(entry.zxid == context.zxid, "a plan has an entry for each change");

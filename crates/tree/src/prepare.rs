@@ -15,7 +15,7 @@ use crate::{
     overlay::{Overlay, PendingZnode},
     owned::Owner,
     path,
-    quota::Difference,
+    quota::UsageChange,
     znodes::{Bookmark, Key, NodeRef},
 };
 use bytes::{BufMut, Bytes, BytesMut};
@@ -193,13 +193,12 @@ impl Tree {
         self.last_prepared = header.zxid;
         let start = out.len();
         out.extend_from_slice(&header.to_bytes());
-        match write_body(self, &mut Preparation { header, identities, start, granted: None }, out) {
+        let preparation = &mut Preparation { header, identities, record_start: start, granted: None };
+        match write_body(self, preparation, out) {
             Ok(()) => {
                 if self.digests.is_enabled {
-                    out.extend_from_slice(
-                        &TxnDigest { version: DIGEST_VERSION, digest: self.digests.prepared.cast_signed() }
-                            .to_bytes(),
-                    );
+                    let digest = self.digests.prepared.cast_signed();
+                    out.extend_from_slice(&TxnDigest { version: DIGEST_VERSION, digest }.to_bytes());
                 }
                 Prepared { error: ErrorCode::OK }
             }
@@ -291,10 +290,8 @@ impl Tree {
                 self.prepare_part(preparation, part, PartData::of(request), out)
             }
             Request::Multi(parts) => {
-                require(
-                    parts.iter().all(|part| draft::op_in_multi(part).is_some()),
-                    ErrorCode::MARSHALLING_ERROR,
-                )?;
+                let is_decodable = parts.iter().all(|part| draft::op_in_multi(part).is_some());
+                require(is_decodable, ErrorCode::MARSHALLING_ERROR)?;
                 let draft = |drafter: &Drafter, part| {
                     let op = draft::op_in_multi(part).expect("checked above");
                     (drafter.part(op, part, write.identities, None), PartData::of(part))
@@ -347,13 +344,13 @@ impl Tree {
     /// Records a deletion by a transaction that has no plan.
     fn put_delete(&mut self, zxid: Zxid, parent: (Key<'_>, PendingZnode), node: (Key<'_>, PendingZnode)) {
         let ((parent_key, mut parent), (key, mut node)) = (parent, node);
-        self.count_delete(zxid, (parent_key.path, &mut parent), (key.path, &mut node));
+        self.track_delete(zxid, (parent_key.path, &mut parent), (key.path, &mut node));
         self.overlay.put(parent_key, zxid, parent);
         self.overlay.put(key, zxid, node);
     }
 
     /// Prepares a deletion in the node, its parent, the digest and the quota.
-    fn count_delete(
+    fn track_delete(
         &mut self,
         zxid: Zxid,
         (parent_path, parent): (&str, &mut PendingZnode),
@@ -362,17 +359,17 @@ impl Tree {
         let before = parent.stat;
         parent.children -= 1;
         parent.stat.pzxid = zxid;
-        self.count_stat(parent_path, &before, parent);
-        self.digests.prepare(node.crc, 0);
-        self.prepare_quota(zxid, path, Difference { count: -1, bytes: -(node.data_bytes as i64) });
+        self.track_stat_change(parent_path, &before, parent);
+        self.digests.replace_prepared_crc(node.crc, 0);
+        self.prepare_quota(zxid, path, UsageChange { count: -1, bytes: -(node.data_bytes as i64) });
         (node.exists, node.acl) = (false, None);
     }
 
     /// Brings the digest up to date with a change of a node's stat.
     #[inline(always)]
-    fn count_stat(&mut self, path: &str, before: &StatPersisted, node: &mut PendingZnode) {
+    fn track_stat_change(&mut self, path: &str, before: &StatPersisted, node: &mut PendingZnode) {
         let crc = self.digests.crc_of_stat(path, node.crc, before, &node.stat);
-        self.digests.prepare(node.crc, crc);
+        self.digests.replace_prepared_crc(node.crc, crc);
         node.crc = crc;
     }
 
@@ -394,7 +391,7 @@ impl Tree {
         let aversion = next_version(before.aversion, set.version)?;
         pending.stat.aversion = aversion;
         pending.acl = Some(self.acls.intern(&fixed));
-        self.count_stat(key.path, &before, &mut pending);
+        self.track_stat_change(key.path, &before, &mut pending);
         self.overlay.put(key, write.zxid, pending);
         jute::put_text(out, &set.path);
         Acl::encode_list(&fixed, out);
@@ -404,25 +401,25 @@ impl Tree {
 
     /// S7: the leader lists the ephemerals to delete, including those of prepared transactions.
     fn prepare_close_session(&mut self, write: &WriteRequest<'_>, out: &mut BytesMut) {
-        let mut paths: Vec<String> = self.still_owned(write.session).map(str::to_owned).collect();
+        let mut paths: Vec<String> = self.remaining_ephemerals(write.session).map(str::to_owned).collect();
         paths.extend(self.overlay.ephemerals_of(write.session).into_iter().map(str::to_owned));
         paths.sort_unstable();
         paths.dedup();
         // J6: paths that would make the record too long are left out. Each server deletes the session's other
         // ephemerals after the listed ones (P18).
         let mut bytes = 0;
-        let listed = paths.iter().take_while(|path| {
+        let fits = |path: &&String| {
             bytes += path.len() + 4;
-            !self.is_too_long(2 * bytes)
-        });
-        let listed = listed.count();
+            bytes <= self.config.list_bytes_max()
+        };
+        let listed = paths.iter().take_while(fits).count();
         jute::put_count(out, listed);
         for path in &paths[..listed] {
             jute::put_text(out, path);
         }
         for path in &paths {
-            let (key, parent_key) =
-                (self.znodes.key(path), self.znodes.key(path::parent(path).unwrap_or(path::ROOT)));
+            let key = self.znodes.key(path);
+            let parent_key = self.znodes.key(path::parent(path).unwrap_or(path::ROOT));
             let node = self.find(key).map(|node| node.pending());
             let parent = self.find(parent_key).map(|parent| parent.pending());
             if let (Some(node), Some(parent)) = (node, parent) {
@@ -435,14 +432,14 @@ impl Tree {
     /// S6, E21: a session that is gone or about to be closed may not write.
     #[inline(always)]
     fn require_session(&self, session: SessionId) -> Result<(), ErrorCode> {
-        let known = self.overlay.session(session);
+        let known = self.overlay.is_session_alive(session);
         let alive = known.unwrap_or_else(|| self.config.local_sessions || self.sessions.contains(session));
         require(alive, ErrorCode::SESSION_EXPIRED)
     }
 
     /// State owned by a session requires a global session (`SessionTracker.checkGlobalSession`, S15).
     fn require_global_session(&self, session: SessionId) -> Result<(), ErrorCode> {
-        let alive = self.overlay.session(session).unwrap_or_else(|| self.sessions.contains(session));
+        let alive = self.overlay.is_session_alive(session).unwrap_or_else(|| self.sessions.contains(session));
         require(alive, ErrorCode::SESSION_EXPIRED)
     }
 

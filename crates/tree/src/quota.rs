@@ -60,9 +60,7 @@ impl Track {
                 "countHardLimit" => track.count_hard = number,
                 "byteHardLimit" => track.bytes_hard = number,
                 "" => {}
-                _ => {
-                    track.others.insert(name.to_owned(), number);
-                }
+                _ => _ = track.others.insert(name.to_owned(), number),
             }
         }
         track
@@ -150,7 +148,7 @@ impl Reader {
 
 /// The change in usage; negative for a decrease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Difference {
+pub(crate) struct UsageChange {
     pub(crate) count: i64,
     pub(crate) bytes: i64,
 }
@@ -164,9 +162,9 @@ pub(crate) struct Quotas {
     /// all would be quadratic in a path's depth.
     lengths: HashMap<usize, usize>,
     /// The sum of the prepared changes for each quota. Used only with `enforceQuota`.
-    in_flight: HashMap<Box<str>, Difference>,
+    in_flight: HashMap<Box<str>, UsageChange>,
     /// The same changes one by one, oldest first.
-    order: VecDeque<(Zxid, Box<str>, Difference)>,
+    changes: VecDeque<(Zxid, Box<str>, UsageChange)>,
     exceeded: Option<Exceeded>,
     /// The refusals by namespace, since [`Tree::take_quota_refusals`].
     refused: BTreeMap<String, u64>,
@@ -178,10 +176,10 @@ impl Quotas {
     /// The innermost quota that covers `path`.
     #[inline]
     fn covering<'p>(&self, path: &'p str) -> Option<&'p str> {
-        if self.paths.is_empty() { None } else { self.search(path) }
+        if self.paths.is_empty() { None } else { self.search_covering(path) }
     }
 
-    fn search<'p>(&self, path: &'p str) -> Option<&'p str> {
+    fn search_covering<'p>(&self, path: &'p str) -> Option<&'p str> {
         let has_quota =
             |prefix: &&str| self.lengths.contains_key(&prefix.len()) && self.paths.contains(*prefix);
         std::iter::once(path).chain(path::ancestors(path)).find(has_quota)
@@ -201,46 +199,45 @@ impl Quotas {
         }
     }
 
-    fn prepare(&mut self, zxid: Zxid, path: &str, difference: Difference) {
-        let sum = self.in_flight.entry(path.into()).or_default();
-        sum.count += difference.count;
-        sum.bytes += difference.bytes;
-        self.order.push_back((zxid, path.into(), difference));
+    fn prepare(&mut self, zxid: Zxid, path: &str, difference: UsageChange) {
+        self.add_in_flight(path, difference, 1);
+        self.changes.push_back((zxid, path.into(), difference));
     }
 
-    fn subtract_in_flight(&mut self, path: &str, difference: Difference) {
+    fn add_in_flight(&mut self, path: &str, difference: UsageChange, sign: i64) {
         // A missing entry is a sum of 0, which prepared changes may also add up to.
         let sum = self.in_flight.entry(path.into()).or_default();
-        sum.count -= difference.count;
-        sum.bytes -= difference.bytes;
-        if *sum == Difference::default() {
+        sum.count += sign * difference.count;
+        sum.bytes += sign * difference.bytes;
+        if *sum == UsageChange::default() {
             self.in_flight.remove(path);
         }
     }
 
     /// Removes the prepared changes up to transaction `zxid`, which the stats nodes now include.
     #[inline]
-    pub(crate) fn applied(&mut self, zxid: Zxid) {
-        while let Some((_, path, difference)) = self.order.pop_front_if(|(prepared, ..)| *prepared <= zxid) {
-            self.subtract_in_flight(&path, difference);
+    pub(crate) fn remove_applied(&mut self, zxid: Zxid) {
+        while let Some((_, path, difference)) = self.changes.pop_front_if(|(prepared, ..)| *prepared <= zxid)
+        {
+            self.add_in_flight(&path, difference, -1);
         }
     }
 
     /// Removes the prepared changes of the failed multi `zxid`.
     pub(crate) fn roll_back(&mut self, zxid: Zxid) {
-        while let Some((_, path, difference)) = self.order.pop_back_if(|(prepared, ..)| *prepared == zxid) {
-            self.subtract_in_flight(&path, difference);
+        while let Some((_, path, difference)) = self.changes.pop_back_if(|(prepared, ..)| *prepared == zxid) {
+            self.add_in_flight(&path, difference, -1);
         }
     }
 
     pub(crate) fn clear_prepared(&mut self) {
         self.in_flight.clear();
-        self.order.clear();
+        self.changes.clear();
     }
 }
 
 /// Splits `/zookeeper/quota<path>/<name>` into `<path>` and `<name>`.
-fn quota_node(node: &str) -> Option<(&str, &str)> {
+fn split_quota_node(node: &str) -> Option<(&str, &str)> {
     let (path, name) = node.strip_prefix(path::QUOTA)?.rsplit_once('/')?;
     (!path.is_empty()).then_some((path, name))
 }
@@ -279,37 +276,35 @@ fn stats_path(path: &str) -> String {
 }
 
 impl Tree {
-    /// Updates the quotas for a created node.
     pub(crate) fn quota_created(&mut self, zxid: Zxid, path: &str, bytes: usize) {
         if path.starts_with(path::QUOTA) {
-            match quota_node(path) {
+            match split_quota_node(path) {
                 Some((quota, LIMITS)) => self.quotas.insert(quota),
                 Some((quota, STATS)) => self.recount_quota(zxid, quota),
                 _ => {}
             }
         }
-        self.quota_changed(zxid, path, Difference { count: 1, bytes: bytes as i64 });
+        self.quota_changed(zxid, path, UsageChange { count: 1, bytes: bytes as i64 });
     }
 
-    /// Updates the quotas for a deleted node.
     pub(crate) fn quota_deleted(&mut self, zxid: Zxid, path: &str, bytes: usize) {
         if path.starts_with(path::QUOTA)
-            && let Some((quota, LIMITS)) = quota_node(path)
+            && let Some((quota, LIMITS)) = split_quota_node(path)
         {
             self.quotas.remove(quota);
         }
-        self.quota_changed(zxid, path, Difference { count: -1, bytes: -(bytes as i64) });
+        self.quota_changed(zxid, path, UsageChange { count: -1, bytes: -(bytes as i64) });
     }
 
     /// T41: counts a change into the stats node of the quota that covers `path`.
     #[inline]
-    pub(crate) fn quota_changed(&mut self, zxid: Zxid, path: &str, difference: Difference) {
+    pub(crate) fn quota_changed(&mut self, zxid: Zxid, path: &str, difference: UsageChange) {
         if let Some(quota) = self.quotas.covering(path) {
             self.count_change(zxid, quota, difference);
         }
     }
 
-    fn count_change(&mut self, zxid: Zxid, quota: &str, difference: Difference) {
+    fn count_change(&mut self, zxid: Zxid, quota: &str, difference: UsageChange) {
         let stats = stats_path(quota);
         let Some(node) = self.node(&stats) else { return };
         let mut track = Track::parse(node.data().unwrap_or_default());
@@ -345,7 +340,7 @@ impl Tree {
             // As in Java, a limits node with children is ignored.
             if node.name() == LIMITS
                 && node.num_children() == 0
-                && let Some((quota, _)) = quota_node(node.path())
+                && let Some((quota, _)) = split_quota_node(node.path())
             {
                 quotas.push(quota.to_owned());
             }
@@ -358,12 +353,12 @@ impl Tree {
 
     /// T42: fails with -125 if the change would exceed a hard limit of the quota that covers `path`.
     #[inline]
-    pub(crate) fn check_quota(&mut self, path: &str, difference: Difference) -> Result<(), ErrorCode> {
+    pub(crate) fn check_quota(&mut self, path: &str, difference: UsageChange) -> Result<(), ErrorCode> {
         let quota = if self.config.enforces_quotas { self.quotas.covering(path) } else { None };
         quota.map_or(Ok(()), |quota| self.check_limits(quota, difference))
     }
 
-    fn check_limits(&mut self, quota: &str, difference: Difference) -> Result<(), ErrorCode> {
+    fn check_limits(&mut self, quota: &str, difference: UsageChange) -> Result<(), ErrorCode> {
         let track_of = |node: NodeRef<'_>| Track::parse(node.data().unwrap_or_default());
         let limits = self.node(&format!("{}{quota}/{LIMITS}", path::QUOTA)).map(track_of);
         let stats = self.node(&stats_path(quota)).map(track_of);
@@ -376,6 +371,7 @@ impl Tree {
                 let is_hard = hard > -1;
                 let limit = if is_hard { hard } else { soft };
                 let wanted = used.wrapping_add(pending + more);
+                // A change of 0 passes even if the usage is above the limit. -1 is no limit.
                 if more == 0 || limit <= -1 || wanted <= limit {
                     continue;
                 }
@@ -392,7 +388,7 @@ impl Tree {
 
     /// Records a prepared change, so that later requests are checked with it.
     #[inline]
-    pub(crate) fn prepare_quota(&mut self, zxid: Zxid, path: &str, difference: Difference) {
+    pub(crate) fn prepare_quota(&mut self, zxid: Zxid, path: &str, difference: UsageChange) {
         if self.config.enforces_quotas
             && let Some(quota) = self.quotas.covering(path)
         {
@@ -449,9 +445,9 @@ mod tests {
 
     #[test]
     fn quota_nodes_are_recognised_by_path() {
-        assert_eq!(quota_node("/zookeeper/quota/a/b/zookeeper_limits"), Some(("/a/b", LIMITS)));
-        assert_eq!(quota_node("/zookeeper/quota/zookeeper_stats"), None);
-        assert_eq!(quota_node("/zookeeper/quota"), None);
-        assert_eq!(quota_node("/zookeeper/config"), None);
+        assert_eq!(split_quota_node("/zookeeper/quota/a/b/zookeeper_limits"), Some(("/a/b", LIMITS)));
+        assert_eq!(split_quota_node("/zookeeper/quota/zookeeper_stats"), None);
+        assert_eq!(split_quota_node("/zookeeper/quota"), None);
+        assert_eq!(split_quota_node("/zookeeper/config"), None);
     }
 }

@@ -33,6 +33,7 @@ struct Record {
     /// Its range in [`ReplayBatch::parts`]. If that is empty, the record is decoded again and applied as a
     /// whole.
     parts: Range<usize>,
+    /// Its range in the batch's `bytes`.
     bytes: Range<usize>,
     digest: Option<TxnDigest>,
 }
@@ -67,9 +68,8 @@ impl ReplayBatch {
         Txn::validate_record(record)?;
         let (start, first, mut decoder) = (self.bytes.len(), self.parts.len(), Decoder::new(record));
         let (header, hasher) = (TxnHeader::decode(&mut decoder)?, PathHasher::new(config.hash_seed));
-        // Adds a part. Returns false for a kind that needs `Tree::apply`, such as an error in a failed multi
-        // (T34).
-        let mut add = |kind, end: usize, decoder: &mut Decoder<'_>| -> Result<bool, DecodeError> {
+        // Returns false for a kind that needs `Tree::apply`, such as an error in a failed multi (T34).
+        let mut add_part = |kind, end: usize, decoder: &mut Decoder<'_>| -> Result<bool, DecodeError> {
             let body = start + end - decoder.remaining()..start + end;
             let (path, data) = match Txn::decode_body(kind, decoder, false)? {
                 Txn::SetData(set) => (set.path, Some(set.data)),
@@ -82,19 +82,19 @@ impl ReplayBatch {
             self.parts.push(Part { kind, body, hash: hasher.hash(path.as_bytes()), content_crc });
             Ok(true)
         };
-        let mut is_plain = true;
+        let mut can_apply_parts = true;
         if header.kind == OpCode::Multi {
             for _ in 0..Txn::part_count(&mut decoder)? {
                 let (kind, mut body) = Txn::next_part(&mut decoder)?;
-                is_plain &= add(kind, decoder.offset(), &mut body)?;
+                can_apply_parts &= add_part(kind, decoder.offset(), &mut body)?;
             }
         } else {
-            add(header.kind, record.len(), &mut decoder)?;
+            add_part(header.kind, record.len(), &mut decoder)?;
         }
         self.bytes.extend_from_slice(record);
         self.records.push(Record {
             header,
-            parts: first..if is_plain { self.parts.len() } else { first },
+            parts: first..if can_apply_parts { self.parts.len() } else { first },
             bytes: start..self.bytes.len(),
             digest: TxnDigest::leading(decoder.rest()),
         });
@@ -125,13 +125,12 @@ impl Tree {
         record: &Record,
         changes: &mut Changes,
     ) -> Result<(), ApplyError> {
-        let (TxnHeader { session, zxid, time_ms, .. }, bytes) =
-            (record.header, &batch.bytes[record.bytes.clone()]);
+        let bytes = &batch.bytes[record.bytes.clone()];
         if record.parts.is_empty() {
             return self.apply(&Bytes::copy_from_slice(bytes)).map(drop);
         }
-        self.check_order(zxid)?;
-        let context = TxnContext { record: bytes, buffer: None, session, zxid, time_ms };
+        self.check_order(record.header.zxid)?;
+        let context = TxnContext::new(&record.header, bytes, None);
         for part in &batch.parts[record.parts.clone()] {
             let body = &mut Decoder::new(&batch.bytes[part.body.clone()]);
             // A change may fail because a fuzzy snapshot already contains later ones (P30). That is harmless.
@@ -148,7 +147,7 @@ impl Tree {
                 },
             }
         }
-        self.finish(zxid, record.digest);
+        self.finish(context.zxid, record.digest);
         Ok(())
     }
 }

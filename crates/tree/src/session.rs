@@ -41,7 +41,7 @@ pub fn first_id(server: ServerId, monotonic_ms: i64) -> SessionId {
 /// They are stored in a dense list, so that a snapshot can copy them quickly.
 #[derive(Clone, Debug, Default)]
 pub struct Sessions {
-    index: HashMap<SessionId, u32>,
+    positions: HashMap<SessionId, u32>,
     list: Vec<(SessionId, i32)>,
 }
 
@@ -59,12 +59,12 @@ impl Sessions {
     /// Whether the session exists.
     #[inline]
     pub fn contains(&self, session: SessionId) -> bool {
-        self.index.contains_key(&session)
+        self.positions.contains_key(&session)
     }
 
     /// The timeout in milliseconds that the session was created with.
     pub fn timeout_ms(&self, session: SessionId) -> Option<i32> {
-        self.index.get(&session).map(|&at| self.list[at as usize].1)
+        self.positions.get(&session).map(|&at| self.list[at as usize].1)
     }
 
     /// Every session with its timeout in milliseconds, in no particular order.
@@ -75,22 +75,19 @@ impl Sessions {
     /// Adds a session or changes its timeout; a replayed createSession does the latter.
     pub(crate) fn put(&mut self, session: SessionId, timeout_ms: i32) {
         let next = u32::try_from(self.list.len()).expect("fewer than 2^32 sessions");
-        match self.index.entry(session) {
-            hashbrown::hash_map::Entry::Occupied(at) => self.list[*at.get() as usize].1 = timeout_ms,
-            hashbrown::hash_map::Entry::Vacant(vacant) => {
-                vacant.insert(next);
-                self.list.push((session, timeout_ms));
-            }
+        match *self.positions.entry(session).or_insert(next) {
+            at if at == next => self.list.push((session, timeout_ms)),
+            at => self.list[at as usize].1 = timeout_ms,
         }
     }
 
     pub(crate) fn remove(&mut self, session: SessionId) {
-        let Some(at) = self.index.remove(&session) else { return };
+        let Some(at) = self.positions.remove(&session) else { return };
         self.list.swap_remove(at as usize);
         if let Some((moved, _)) = self.list.get(at as usize) {
-            self.index.insert(*moved, at);
+            self.positions.insert(*moved, at);
         }
-        assert!(self.index.len() == self.list.len());
+        assert!(self.positions.len() == self.list.len());
     }
 }
 
@@ -104,9 +101,9 @@ const NONE: u32 = u32::MAX;
 #[derive(Debug)]
 pub struct ExpiryQueue {
     tick_ms: i64,
-    index: HashMap<SessionId, u32>,
+    positions: HashMap<SessionId, u32>,
     entries: Vec<ExpiryEntry>,
-    free: Vec<u32>,
+    free_entries: Vec<u32>,
     /// For each deadline in milliseconds, the first and last entry of a doubly linked list.
     buckets: BTreeMap<i64, (u32, u32)>,
 }
@@ -125,27 +122,27 @@ impl ExpiryQueue {
         assert!(tick_ms >= 1, "a tick lasts at least a millisecond");
         Self {
             tick_ms,
-            index: HashMap::new(),
+            positions: HashMap::new(),
             entries: Vec::new(),
-            free: Vec::new(),
+            free_entries: Vec::new(),
             buckets: BTreeMap::new(),
         }
     }
 
     /// Number of sessions in the queue.
     pub fn len(&self) -> usize {
-        self.index.len()
+        self.positions.len()
     }
 
     /// Whether no session is in the queue.
     pub fn is_empty(&self) -> bool {
-        self.index.is_empty()
+        self.positions.is_empty()
     }
 
     /// Adds a session or renews it: it now expires `timeout_ms` after `now_ms`, rounded up to the next tick.
     pub fn touch(&mut self, session: SessionId, timeout_ms: i32, now_ms: i64) {
         let deadline_ms = ((now_ms + i64::from(timeout_ms)) / self.tick_ms + 1) * self.tick_ms;
-        if let Some(&at) = self.index.get(&session) {
+        if let Some(&at) = self.positions.get(&session) {
             if self.entries[at as usize].deadline_ms != deadline_ms {
                 self.unlink(at);
                 self.link(at, deadline_ms);
@@ -153,7 +150,7 @@ impl ExpiryQueue {
             return;
         }
         let entry = ExpiryEntry { session, deadline_ms, previous: NONE, next: NONE };
-        let at = match self.free.pop() {
+        let at = match self.free_entries.pop() {
             Some(at) => {
                 self.entries[at as usize] = entry;
                 at
@@ -163,15 +160,15 @@ impl ExpiryQueue {
                 u32::try_from(self.entries.len() - 1).expect("fewer than 2^32 sessions")
             }
         };
-        self.index.insert(session, at);
+        self.positions.insert(session, at);
         self.link(at, deadline_ms);
     }
 
     /// Removes a session. Returns whether it was in the queue.
     pub fn remove(&mut self, session: SessionId) -> bool {
-        let Some(at) = self.index.remove(&session) else { return false };
+        let Some(at) = self.positions.remove(&session) else { return false };
         self.unlink(at);
-        self.free.push(at);
+        self.free_entries.push(at);
         true
     }
 

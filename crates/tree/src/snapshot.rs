@@ -7,7 +7,7 @@
 use crate::{
     NodeBatch, Tree, TreeConfig, TreeLoader,
     acl::{AclList, OPEN_ID},
-    digest::{self, node_digest},
+    digest::{self, recompute_crc},
     path,
     znodes::{NodeRef, ZnodeReader},
 };
@@ -33,15 +33,15 @@ const LISTS_AT_ONCE: usize = 4096;
 
 /// Writes one snapshot, chunk by chunk. `Send`: to be moved to a helper thread.
 pub struct SnapshotWriter {
-    reading: ZnodeReader,
+    znodes: ZnodeReader,
     stage: Stage,
     node_count: usize,
-    written_bytes: u64,
+    progress_bytes: u64,
     /// The estimated memory of the tree, which is larger than its snapshot.
     tree_bytes: u64,
+    /// The sum of the CRCs of the nodes written so far.
     digest: u64,
-    /// The tree's running digest, if digests are enabled.
-    kept_digest: Option<i64>,
+    running_digest: Option<i64>,
     /// Shared with the tree, and set if the two digests differ.
     is_damaged: Arc<AtomicBool>,
 }
@@ -51,6 +51,7 @@ enum Stage {
     Sessions {
         sessions: Vec<(SessionId, i32)>,
         written: usize,
+        /// `None` if there are more than [`LISTS_AT_ONCE`].
         lists: Option<Vec<Arc<AclList>>>,
     },
     Lists {
@@ -74,7 +75,7 @@ enum Stage {
 impl SnapshotWriter {
     /// The last transaction whose effects are in the snapshot.
     pub fn zxid(&self) -> Zxid {
-        self.reading.view()
+        self.znodes.view()
     }
 
     /// Nodes written so far, the root counted once.
@@ -93,17 +94,17 @@ impl SnapshotWriter {
     /// one.
     pub fn digest_agrees(&self) -> bool {
         !self.is_cancelled()
-            && self.digest().zip(self.kept_digest).is_none_or(|(counted, kept)| counted == kept)
+            && self.digest().zip(self.running_digest).is_none_or(|(counted, running)| counted == running)
     }
 
     /// Declares that the server can do without this snapshot, so it is cancelled instead of slowing writes.
     pub fn make_optional(&self) {
-        self.reading.make_optional();
+        self.znodes.make_optional();
     }
 
     /// Whether writes wait for this snapshot, so that it must not pause.
     pub fn is_hurried(&self) -> bool {
-        self.reading.is_hurried()
+        self.znodes.is_hurried()
     }
 
     /// Whether the snapshot has ended early, because the tree's writer has cancelled its [pin](Tree::pins).
@@ -120,7 +121,7 @@ impl SnapshotWriter {
     /// Between two calls the snapshot retains only the versions at its view, however slowly the chunk is
     /// written.
     pub fn next_chunk(&mut self, out: &mut Vec<u8>) -> bool {
-        if self.reading.is_cancelled() || !self.reading.activate() {
+        if self.znodes.is_cancelled() || !self.znodes.activate() {
             if !matches!(self.stage, Stage::Done) {
                 self.stage = Stage::Cancelled;
             }
@@ -135,20 +136,19 @@ impl SnapshotWriter {
             over @ (Stage::Done | Stage::Cancelled) => over,
         };
         // A chunk that only collects ACLs is progress too.
-        self.written_bytes += (out.len() - before).max(CHUNK_NODES) as u64;
-        self.reading.set_progress(self.written_bytes as f32 / self.tree_bytes as f32);
-        self.reading.idle();
+        self.progress_bytes += (out.len() - before).max(CHUNK_NODES) as u64;
+        self.znodes.set_progress(self.progress_bytes as f32 / self.tree_bytes as f32);
+        self.znodes.idle();
         !matches!(self.stage, Stage::Done)
     }
 
     fn node(&self, path: &str) -> NodeRef<'_> {
-        self.reading
-            .node(self.reading.key(path))
-            .expect("a node at the image's zxid stays while it is written")
+        self.znodes.node(self.znodes.key(path)).expect("a node at the image's zxid stays while it is written")
     }
 
+    /// Continues a walk of [`Stage::Collecting`] for one chunk.
     fn collect(&self, at: &str, mut unwritten: HashSet<i64>, is_counted: bool, out: &mut Vec<u8>) -> Stage {
-        let (root, end) = (self.reading.root(), out.len() + CHUNK_BYTES);
+        let (root, end) = (self.znodes.root(), out.len() + CHUNK_BYTES);
         let mut node = self.node(at);
         for _ in 0..CHUNK_NODES {
             match node.acl_list() {
@@ -174,7 +174,7 @@ impl SnapshotWriter {
     fn put_nodes(&mut self, at: &str, out: &mut Vec<u8>) -> Stage {
         let end = out.len() + CHUNK_BYTES;
         let (mut count, mut sum) = (0, 0_u64);
-        let root = self.reading.root();
+        let root = self.znodes.root();
         let mut node = self.node(at);
         let mut prefetched = 0;
         let stage = loop {
@@ -183,10 +183,10 @@ impl SnapshotWriter {
             }
             put_node(&node, out);
             count += 1;
-            sum = sum.wrapping_add(node_digest(&node));
+            sum = sum.wrapping_add(recompute_crc(&node));
             // The root must stay readable, because each chunk looks it up.
             if !node.is_root() {
-                self.reading.pass(node);
+                self.znodes.pass(node);
             }
             match node.next_in_walk(root) {
                 Some(next) => node = next,
@@ -201,7 +201,9 @@ impl SnapshotWriter {
         };
         self.node_count += count;
         self.digest = self.digest.wrapping_add(sum);
-        if matches!(stage, Stage::Done) && self.kept_digest.is_some_and(|kept| kept != self.digest as i64) {
+        if matches!(stage, Stage::Done)
+            && self.running_digest.is_some_and(|running| running != self.digest as i64)
+        {
             self.is_damaged.store(true, Ordering::Relaxed);
         }
         stage
@@ -264,19 +266,19 @@ impl Tree {
         let lists = (self.acls.lists().len() <= LISTS_AT_ONCE).then(|| self.acls.lists().to_vec());
         let sessions = self.sessions.iter().collect();
         let stage = Stage::Sessions { sessions, written: 0, lists };
-        let kept_digest = self.config.has_digests.then(|| self.digest());
-        let mut reading = self.znodes.reading(true, None);
-        reading.idle();
+        let running_digest = self.config.has_digests.then(|| self.digest());
+        let mut znodes = self.znodes.new_reader(true, None);
+        znodes.idle();
         let is_damaged = Arc::clone(&self.digests.is_damaged);
         let tree_bytes = self.memory_bytes();
         SnapshotWriter {
-            reading,
+            znodes,
             stage,
             node_count: 0,
-            written_bytes: 0,
+            progress_bytes: 0,
             tree_bytes,
             digest: 0,
-            kept_digest,
+            running_digest,
             is_damaged,
         }
     }
@@ -350,7 +352,7 @@ pub enum SnapshotDecodeError {
     },
 }
 
-pub(crate) fn misplaced(path: &str, offset: usize) -> SnapshotDecodeError {
+pub(crate) fn misplaced_node(path: &str, offset: usize) -> SnapshotDecodeError {
     SnapshotDecodeError::Misplaced { path: path.to_owned(), offset }
 }
 
@@ -360,8 +362,7 @@ pub(crate) struct SnapshotNode<'a> {
     pub(crate) offset: usize,
     pub(crate) path: Cow<'a, str>,
     pub(crate) data: Option<&'a [u8]>,
-    /// The id of its ACL in the snapshot's ACL map.
-    pub(crate) list: i64,
+    pub(crate) acl_id: i64,
     pub(crate) stat: StatPersisted,
 }
 
@@ -376,8 +377,8 @@ impl<'a> SnapshotNode<'a> {
             path => path,
         };
         let data = decoder.buffer("image.node.data")?;
-        let list = decoder.i64("image.node.acl")?;
-        Ok(Some(Self { offset, path, data, list, stat: StatPersisted::decode(decoder)? }))
+        let acl_id = decoder.i64("image.node.acl")?;
+        Ok(Some(Self { offset, path, data, acl_id, stat: StatPersisted::decode(decoder)? }))
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     continuity::{self, LaterNode, LaterState},
     owned::Owner,
     path,
-    snapshot::{SnapshotDecodeError, SnapshotNode, misplaced, skip_to_nodes},
+    snapshot::{SnapshotDecodeError, SnapshotNode, misplaced_node, skip_to_nodes},
 };
 use hashbrown::HashTable;
 use std::{borrow::Cow, hash::BuildHasher};
@@ -50,11 +50,11 @@ impl<'a> SnapshotIndex<'a> {
         let mut decoder = skip_to_nodes(bytes)?;
         while let Some(node) = SnapshotNode::decode(&mut decoder)? {
             if index.add(&node).is_none() {
-                return Err(misplaced(&node.path, node.offset));
+                return Err(misplaced_node(&node.path, node.offset));
             }
         }
         match count {
-            0 => Err(misplaced(path::ROOT, decoder.offset())),
+            0 => Err(misplaced_node(path::ROOT, decoder.offset())),
             _ => Ok(index),
         }
     }
@@ -63,12 +63,12 @@ impl<'a> SnapshotIndex<'a> {
     /// parent.
     fn add(&mut self, node: &SnapshotNode<'_>) -> Option<()> {
         let number = u32::try_from(self.entries.len()).ok()?;
-        if self.find(&node.path).is_some() || (number == 0) != (node.path == path::ROOT) {
+        if self.number_of(&node.path).is_some() || (number == 0) != (node.path == path::ROOT) {
             return None;
         }
         let mut next_sibling = NONE;
         if number != 0 {
-            let parent = self.find(path::parent(&node.path)?)?;
+            let parent = self.number_of(path::parent(&node.path)?)?;
             next_sibling = std::mem::replace(&mut self.entries[parent as usize].first_child, number);
         }
         self.entries.push(Entry { offset: node.offset, first_child: NONE, next_sibling });
@@ -78,7 +78,7 @@ impl<'a> SnapshotIndex<'a> {
         Some(())
     }
 
-    fn find(&self, path: &str) -> Option<u32> {
+    fn number_of(&self, path: &str) -> Option<u32> {
         let has_path = |number: &u32| decode(self.bytes, &self.entries[*number as usize]).path == path;
         self.by_path.find(self.hasher.hash_one(path), has_path).copied()
     }
@@ -123,8 +123,7 @@ impl<'i> LaterState for &'i SnapshotIndex<'i> {
     type Node = IndexedNode<'i>;
 
     fn find(self, path: &str) -> Option<Self::Node> {
-        SnapshotIndex::find(self, path)
-            .map(|number| IndexedNode { index: self, entry: &self.entries[number as usize] })
+        Some(IndexedNode { index: self, entry: &self.entries[self.number_of(path)? as usize] })
     }
 
     fn zxid(self) -> Zxid {
@@ -148,10 +147,8 @@ impl LaterNode for IndexedNode<'_> {
     fn lasting_children(self) -> impl Iterator<Item = Self> {
         self.children().filter(|child| {
             let node = decode(child.index.bytes, child.entry);
-            continuity::is_lasting(
-                &node.path,
-                Owner::decode(node.stat.ephemeral_owner, child.index.extended_types),
-            )
+            let owner = Owner::decode(node.stat.ephemeral_owner, child.index.extended_types);
+            continuity::is_lasting(&node.path, owner)
         })
     }
 }

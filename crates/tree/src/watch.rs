@@ -46,7 +46,7 @@ impl<S: BuildHasher> PrefixHasher<S> {
     /// The hash of any text.
     #[inline]
     pub fn hash(&self, path: &str) -> u64 {
-        self.resume(path.as_bytes(), &mut (0, 0))
+        self.hash_blocks(path.as_bytes(), &mut (0, 0))
     }
 
     /// The ancestors of a valid path with their hashes, the root first. The path itself is not among them.
@@ -54,12 +54,12 @@ impl<S: BuildHasher> PrefixHasher<S> {
         let mut done = (0, 0);
         let slashes = path.bytes().enumerate().filter(|(_, byte)| *byte == b'/');
         let ends = slashes.map(|(at, _)| at.max(1)).filter(move |end| *end < path.len());
-        ends.map(move |end| (&path[..end], self.resume(&path.as_bytes()[..end], &mut done)))
+        ends.map(move |end| (&path[..end], self.hash_blocks(&path.as_bytes()[..end], &mut done)))
     }
 
     /// Hashes `bytes`. `done` holds the length and the hash of the whole blocks that are already hashed.
     #[inline]
-    fn resume(&self, bytes: &[u8], done: &mut (usize, u64)) -> u64 {
+    fn hash_blocks(&self, bytes: &[u8], done: &mut (usize, u64)) -> u64 {
         let block = |seed: u64, bytes: &[u8]| {
             let mut hasher = self.0.build_hasher();
             hasher.write(bytes);
@@ -85,15 +85,14 @@ pub(crate) fn recursive_hash(path: &str) -> u64 {
 /// Masks of cores by hash of the path. Shared by the writer and all readers.
 #[derive(Debug)]
 pub(crate) struct Interest {
-    paths: Box<[AtomicU64]>,
-    recursive: Box<[AtomicU64]>,
+    /// By [`Reach`].
+    buckets: [Box<[AtomicU64]>; 2],
     /// The cores with any recursive watch. If it is 0, no ancestors are hashed.
     any_recursive: AtomicU64,
     /// The cores with any watch. If it is 0, no change is hashed.
     any: AtomicU64,
 }
 
-/// The kind of watch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Reach {
     /// A watch on the node or on its list of children.
@@ -104,24 +103,13 @@ pub(crate) enum Reach {
 
 impl Interest {
     pub(crate) fn new() -> Arc<Self> {
-        let buckets = |count| (0..count).map(|_| AtomicU64::new(0)).collect();
-        Arc::new(Self {
-            paths: buckets(BUCKETS),
-            recursive: buckets(RECURSIVE_BUCKETS),
-            any_recursive: AtomicU64::new(0),
-            any: AtomicU64::new(0),
-        })
-    }
-
-    fn buckets(&self, reach: Reach) -> &[AtomicU64] {
-        match reach {
-            Reach::Path => &self.paths,
-            Reach::Recursive => &self.recursive,
-        }
+        let buckets =
+            [BUCKETS, RECURSIVE_BUCKETS].map(|count| (0..count).map(|_| AtomicU64::new(0)).collect());
+        Arc::new(Self { buckets, any_recursive: AtomicU64::new(0), any: AtomicU64::new(0) })
     }
 
     fn bucket(&self, reach: Reach, hash: u64) -> (usize, &AtomicU64) {
-        let buckets = self.buckets(reach);
+        let buckets = &self.buckets[reach as usize];
         // The low bits: the path table uses the high ones.
         let at = hash as usize & (buckets.len() - 1);
         (at, &buckets[at])
@@ -143,10 +131,9 @@ impl Interest {
         let any_recursive = self.any_recursive();
         for change in changes {
             cores |= self.cores_of(change, hash);
-            if any_recursive & !cores == 0 {
-                continue;
+            if any_recursive & !cores != 0 {
+                cores |= self.recursive_cores(&change.path);
             }
-            cores |= self.recursive_cores(&change.path);
         }
         cores & !known
     }
@@ -178,42 +165,30 @@ impl Interest {
 
 /// One reader's bookkeeping: counts its watches for each bit of the masks, and clears the bit at 0.
 #[derive(Debug)]
-pub(crate) struct InterestBooks {
+pub(crate) struct InterestCounts {
     pub(crate) interest: Arc<Interest>,
     /// The counts by core. A reader usually serves only one.
-    cores: RefCell<Vec<(u32, Counts)>>,
+    cores: RefCell<Vec<(u32, CoreWatchCounts)>>,
 }
 
-/// The watches of one core.
 #[derive(Debug, Default)]
-struct Counts {
-    /// By bucket; empty until there is a watch.
-    paths: Box<[u32]>,
-    recursive: Box<[u32]>,
+struct CoreWatchCounts {
+    /// By [`Reach`], and then by bucket. Empty until there is such a watch.
+    buckets: [Box<[u32]>; 2],
     all: u32,
     all_recursive: u32,
 }
 
-impl Counts {
-    fn buckets(&mut self, reach: Reach) -> &mut Box<[u32]> {
-        match reach {
-            Reach::Path => &mut self.paths,
-            Reach::Recursive => &mut self.recursive,
-        }
-    }
-}
-
-impl InterestBooks {
+impl InterestCounts {
     pub(crate) fn new(interest: Arc<Interest>) -> Self {
         Self { interest, cores: RefCell::default() }
     }
 
-    /// Calls `change` with the counts of a core.
-    fn with_counts(&self, core: u32, change: impl FnOnce(&mut Counts)) {
+    fn with_counts(&self, core: u32, change: impl FnOnce(&mut CoreWatchCounts)) {
         assert!(core < CORES_MAX, "a mask has {CORES_MAX} bits");
         let mut cores = self.cores.borrow_mut();
         let at = cores.iter().position(|(known, _)| *known == core).unwrap_or_else(|| {
-            cores.push((core, Counts::default()));
+            cores.push((core, CoreWatchCounts::default()));
             cores.len() - 1
         });
         change(&mut cores[at].1);
@@ -228,9 +203,9 @@ impl InterestBooks {
                 counts.all_recursive += 1;
                 self.interest.any_recursive.fetch_or(1 << core, Ordering::SeqCst);
             }
-            let buckets = counts.buckets(reach);
+            let buckets = &mut counts.buckets[reach as usize];
             if buckets.is_empty() {
-                *buckets = vec![0; self.interest.buckets(reach).len()].into();
+                *buckets = vec![0; self.interest.buckets[reach as usize].len()].into();
             }
             buckets[at] += 1;
         });
@@ -249,7 +224,7 @@ impl InterestBooks {
                     mask.fetch_and(!(1 << core), Ordering::SeqCst);
                 }
             };
-            count_down(counts.buckets(reach).get_mut(at), mask);
+            count_down(counts.buckets[reach as usize].get_mut(at), mask);
             if reach == Reach::Recursive {
                 count_down(Some(&mut counts.all_recursive), &self.interest.any_recursive);
             }
@@ -258,14 +233,14 @@ impl InterestBooks {
     }
 }
 
-impl Drop for InterestBooks {
+impl Drop for InterestCounts {
     /// Clears this reader's bits.
     fn drop(&mut self) {
         for (core, counts) in self.cores.get_mut().iter_mut().filter(|(_, counts)| counts.all > 0) {
             let forget = |mask: &AtomicU64| mask.fetch_and(!(1 << *core), Ordering::SeqCst);
             for reach in [Reach::Path, Reach::Recursive] {
-                let masks = self.interest.buckets(reach);
-                for (count, mask) in counts.buckets(reach).iter().zip(masks) {
+                let masks = &self.interest.buckets[reach as usize];
+                for (count, mask) in counts.buckets[reach as usize].iter().zip(masks) {
                     if *count > 0 {
                         forget(mask);
                     }

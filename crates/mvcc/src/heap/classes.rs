@@ -14,7 +14,6 @@ pub(super) const SPAN_BLOCKS_MAX: usize = PAGE_BYTES / BLOCK_BYTES_MIN;
 /// Up to this size, a table gives the class.
 const TABLE_BYTES_MAX: usize = 2048;
 
-/// The number of classes.
 pub(super) const CLASSES: usize = {
     let (mut count, mut bytes) = (1, BLOCK_BYTES_MIN);
     while bytes < BLOCK_BYTES_MAX {

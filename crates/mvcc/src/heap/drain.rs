@@ -19,7 +19,7 @@ impl Heap {
         let in_use = self.pages.regions().filter(|(_, region)| !region.is_empty());
         let mut regions: Vec<_> = in_use.map(|(index, region)| (index, region.idle_pages())).collect();
         regions.sort_by_cached_key(|(index, _)| {
-            self.kept_spans(*index).map(|(_, span)| span.used() * span.block_bytes()).sum::<usize>()
+            self.undrained_spans(*index).map(|(_, span)| span.used() * span.block_bytes()).sum::<usize>()
         });
         let pages = self.drain_into_free_blocks(&regions) + self.drain_into_free_pages(&regions);
         pages * PAGE_BYTES
@@ -53,8 +53,8 @@ impl Heap {
         }
     }
 
-    /// The spans of a region that are not being drained, with their first pages.
-    fn kept_spans(&self, region: usize) -> impl Iterator<Item = (usize, &BlockSpan)> {
+    /// Each span comes with its first page.
+    fn undrained_spans(&self, region: usize) -> impl Iterator<Item = (usize, &BlockSpan)> {
         (region * REGION_PAGES..(region + 1) * REGION_PAGES).filter_map(|page| {
             let span = self.spans[page].as_deref().filter(|_| !self.draining[page])?;
             Some((page, span))
@@ -71,7 +71,7 @@ impl Heap {
 
     /// Drains the spans whose records fit into other spans. Returns the number of pages that this frees.
     fn drain_into_free_blocks(&mut self, regions: &[(usize, usize)]) -> usize {
-        let spans = || regions.iter().flat_map(|(region, _)| self.kept_spans(*region));
+        let spans = || regions.iter().flat_map(|(region, _)| self.undrained_spans(*region));
         let mut free_blocks = [0; CLASSES];
         for (_, span) in spans() {
             free_blocks[class_of(span.block_bytes())] += span.capacity() - span.used();
@@ -96,11 +96,11 @@ impl Heap {
         let mut left = idle_pages;
         for &(region, own_idle_pages) in regions {
             let kept_pages: usize =
-                self.kept_spans(region).map(|(_, span)| span_pages(span.block_bytes())).sum();
+                self.undrained_spans(region).map(|(_, span)| span_pages(span.block_bytes())).sum();
             let Some(rest) = left.checked_sub(own_idle_pages + kept_pages) else { break };
             left = rest;
             self.pages.close(region);
-            let kept: Vec<_> = self.kept_spans(region).map(|(first_page, _)| first_page).collect();
+            let kept: Vec<_> = self.undrained_spans(region).map(|(first_page, _)| first_page).collect();
             for first_page in kept {
                 self.drain_span(first_page);
             }

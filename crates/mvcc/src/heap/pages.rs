@@ -46,7 +46,6 @@ impl Pages {
         self.regions.len() * REGION_PAGES
     }
 
-    /// The regions, with their indices.
     pub(super) fn regions(&self) -> impl Iterator<Item = (usize, &Region)> {
         self.regions.iter().enumerate().filter_map(|(index, region)| Some((index, region.as_ref()?)))
     }
@@ -66,15 +65,15 @@ impl Pages {
     pub(super) fn allocate(&mut self, count: usize) -> (usize, NonNull<u8>) {
         let index = self.fullest_with(count).unwrap_or_else(|| self.map());
         let was_empty = self.region(index).is_empty();
-        let is_large = self.indices.len() > SMALL_REGIONS;
+        let uses_huge_pages = self.indices.len() > SMALL_REGIONS;
         let first = self.change(index, |region| {
             let first = region.take(count);
-            if is_large && region.is_full() {
+            if uses_huge_pages && region.is_full() {
                 region.set_huge(true);
             }
             first
         });
-        if was_empty && is_large {
+        if was_empty && uses_huge_pages {
             self.map_ahead();
         }
         (index * REGION_PAGES + first, self.region(index).page_start(first))

@@ -13,7 +13,7 @@ pub(super) const REGION_PAGES: usize = u32::BITS as usize;
 /// The unit in which a region is divided: 64 KiB, a multiple of every kernel's page size.
 pub(super) const PAGE_BYTES: usize = REGION_BYTES / REGION_PAGES;
 
-/// Owns its mapping. The masks have one bit for each page.
+/// Owns its mapping.
 pub(super) struct Region {
     start: NonNull<u8>,
     free: u32,

@@ -1,6 +1,6 @@
 //! A span: consecutive pages that hold blocks of one size.
 //!
-//! A bitmap marks the free blocks. A list through the blocks would cost a cache miss for each, and these
+//! A bitmap marks the taken blocks. A list of the free ones would cost a cache miss for each, and these
 //! misses could not overlap.
 
 use super::classes::SPAN_BLOCKS_MAX;
@@ -39,12 +39,10 @@ impl BlockSpan {
         self.block_bytes as usize
     }
 
-    /// The number of blocks.
     pub(super) const fn capacity(&self) -> usize {
         self.capacity as usize
     }
 
-    /// The number of blocks that are taken.
     pub(super) const fn used(&self) -> usize {
         self.used as usize
     }

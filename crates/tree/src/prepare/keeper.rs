@@ -11,7 +11,7 @@
 
 use super::{
     Prepared,
-    parts::{Granted, Preparation, put_error_part},
+    parts::{GrantedPerms, Preparation, put_error_part},
     require,
 };
 use crate::{
@@ -104,7 +104,8 @@ impl Tree {
         let prepared = self.write_record(header, identities, out, |tree, preparation, out| {
             let is_known = |operation: &KeeperOperation<'_>| draft::op_in_multi(&operation.request).is_some();
             require(operations.iter().all(is_known), ErrorCode::MARSHALLING_ERROR)?;
-            let (count_at, digest_before, mut granted) = (out.len(), tree.digests.prepared, Granted::new());
+            let (count_at, digest_before, mut granted) =
+                (out.len(), tree.digests.prepared, GrantedPerms::new());
             out.put_i32(0);
             let mut rewrite = Rewrite {
                 preparation: Preparation { granted: Some(&mut granted), ..*preparation },

@@ -8,7 +8,7 @@ use crate::{
     overlay::{Entry, PendingZnode, PlannedAction},
     owned::Owner,
     path,
-    quota::{self, Difference},
+    quota::{self, UsageChange},
     sequence_limit::has_number_left,
     znodes::Key,
 };
@@ -20,23 +20,22 @@ use zkfast_wire::{
 };
 
 /// The permissions that long ACLs, identified by their addresses, have already granted to this request.
-pub(super) type Granted = BTreeSet<(usize, Perms)>;
+pub(super) type GrantedPerms = BTreeSet<(usize, Perms)>;
 
 /// The state shared by all parts of one request.
 pub(super) struct Preparation<'a> {
     pub(super) header: &'a TxnHeader,
     pub(super) identities: &'a [Id<'static>],
-    /// Where the record begins in its buffer.
-    pub(super) start: usize,
+    pub(super) record_start: usize,
     /// Set only for a multi, whose parts may all check the same ACL.
-    pub(super) granted: Option<&'a mut Granted>,
+    pub(super) granted: Option<&'a mut GrantedPerms>,
 }
 
 impl Preparation<'_> {
     /// Writes a znode's path and data. Returns where the data lies in the record.
     #[inline(always)]
     fn put_path_and_data(&self, path: &str, value: PartData<'_>, out: &mut BytesMut) -> Span {
-        let span = Span::new(out.len() - self.start + path.len() + 2 * size_of::<i32>(), value.data);
+        let span = Span::new(out.len() - self.record_start + path.len() + 2 * size_of::<i32>(), value.data);
         match value.encoded {
             Some(encoded) => out.extend_from_slice(encoded),
             None => {
@@ -69,7 +68,7 @@ impl Tree {
             }
             PartKind::Check { version } => self.prepare_check(preparation, (path, hash), version, out),
             PartKind::Refused { needs, error } => {
-                self.require(needs, preparation.header.session).and(Err(error))
+                self.require_needed_session(needs, preparation.header.session).and(Err(error))
             }
         }
     }
@@ -85,7 +84,7 @@ impl Tree {
         out: &mut BytesMut,
     ) {
         jute::put_count(out, parts.len());
-        let mut granted = Granted::new();
+        let mut granted = GrantedPerms::new();
         let preparation = &mut Preparation { granted: Some(&mut granted), ..*preparation };
         let digest_before = self.digests.prepared;
         while let Some(part) = parts.next() {
@@ -95,9 +94,8 @@ impl Tree {
             out.extend_from_slice(&(i64::from(part.op().to_i32()) << 32).to_be_bytes());
             let outcome = self.prepare_part(preparation, part, value, out);
             // J6: only expanded ACLs can make the record too long.
-            if let Err(error) =
-                outcome.and(require(!self.is_too_long(out.len() - preparation.start), ErrorCode::INVALID_ACL))
-            {
+            let fits = !self.is_too_long(out.len() - preparation.record_start);
+            if let Err(error) = outcome.and(require(fits, ErrorCode::INVALID_ACL)) {
                 out.truncate(start);
                 put_error_part(error, out);
                 (0..parts.len()).for_each(|_| put_error_part(ErrorCode::RUNTIME_INCONSISTENCY, out));
@@ -121,7 +119,7 @@ impl Tree {
     ) -> Result<(), ErrorCode> {
         let TxnHeader { session, zxid, time_ms, .. } = *preparation.header;
         let Create { op, mode, .. } = *create;
-        self.require(mode.needs(), session)?;
+        self.require_needed_session(mode.needed_session(), session)?;
         let mut parent = self.parent_entry(preparation, &path, create.parent, Perms::CREATE)?;
         let parent_before = parent.pending.stat;
         if mode.sequential {
@@ -135,8 +133,7 @@ impl Tree {
             value.encoded = None;
         }
         require(create.is_valid, ErrorCode::BAD_ARGUMENTS)?;
-        let found = self.find(Key { path: &path, hash });
-        require(found.is_none(), ErrorCode::NODE_EXISTS)?;
+        require(self.find(Key { path: &path, hash }).is_none(), ErrorCode::NODE_EXISTS)?;
         require(!matches!(parent.pending.owner, Owner::Session(_)), ErrorCode::NO_CHILDREN_FOR_EPHEMERALS)?;
         let parent_cversion = match create.options.as_ref().and_then(|options| options.parent_counter) {
             None => parent_before.cversion.wrapping_add(1),
@@ -145,7 +142,7 @@ impl Tree {
         require(quota::is_valid_write(&path, value.data), ErrorCode::BAD_ARGUMENTS)?;
         self.quotas.has_recount |= path.starts_with(path::QUOTA) && path.ends_with(quota::STATS);
         let data_bytes = value.data.map_or(0, <[u8]>::len);
-        let difference = Difference { count: 1, bytes: data_bytes as i64 };
+        let difference = UsageChange { count: 1, bytes: data_bytes as i64 };
         self.check_quota(&path, difference)?;
         if mode.kind == ModeKind::Ephemeral {
             self.prepare_ephemeral(zxid, session, preparation.identities)?;
@@ -157,7 +154,7 @@ impl Tree {
             (parent.pending.stat.cversion, parent.pending.stat.pzxid) = (parent_cversion, zxid);
         }
         parent.pending.children += 1;
-        self.count_stat(&parent.path, &parent_before, &mut parent.pending);
+        self.track_stat_change(&parent.path, &parent_before, &mut parent.pending);
         self.overlay.push(parent);
 
         let action = PlannedAction::Create {
@@ -201,7 +198,7 @@ impl Tree {
             true => self.digests.crc(&path, value.data, &stat),
             false => self.digests.crc_of_content(&path, create.content_crc, &stat),
         };
-        self.digests.prepare(0, crc);
+        self.digests.replace_prepared_crc(0, crc);
         let acl = Some(create.options.as_ref().and_then(|_| self.acls.intern(list)));
         let pending =
             PendingZnode { exists: true, stat, children: 0, data_bytes, owner, crc, acl, bookmark: None };
@@ -240,8 +237,7 @@ impl Tree {
         perms: Perms,
     ) -> Result<Entry, ErrorCode> {
         let key = parent.key(child);
-        let node = self.find(key);
-        let node = node.ok_or(ErrorCode::NO_NODE)?;
+        let node = self.find(key).ok_or(ErrorCode::NO_NODE)?;
         self.require_permission_once(preparation, &node, perms)?;
         let (zxid, path, pending) = (preparation.header.zxid, child.slice_ref(key.path), node.pending());
         Ok(Entry::new(zxid, path, key.hash, PlannedAction::Parent, pending))
@@ -260,14 +256,13 @@ impl Tree {
         let TxnHeader { session, zxid, .. } = *preparation.header;
         self.require_session(session)?;
         let mut parent = self.parent_entry(preparation, &path, parent, Perms::DELETE)?;
-        let node = self.find(Key { path: &path, hash });
-        let mut pending = node.ok_or(ErrorCode::NO_NODE)?.pending();
+        let mut pending = self.find(Key { path: &path, hash }).ok_or(ErrorCode::NO_NODE)?.pending();
         next_version(pending.stat.version, version)?;
         require(pending.children == 0, ErrorCode::NOT_EMPTY)?;
         if let Owner::Session(owner) = pending.owner {
             self.prepare_ephemeral_delete(zxid, owner);
         }
-        self.count_delete(zxid, (&parent.path, &mut parent.pending), (&path, &mut pending));
+        self.track_delete(zxid, (&parent.path, &mut parent.pending), (&path, &mut pending));
         jute::put_text(out, &path);
         self.overlay.push(parent);
         self.overlay.push(Entry::new(zxid, path, hash, PlannedAction::Delete, pending));
@@ -287,8 +282,7 @@ impl Tree {
     ) -> Result<(), ErrorCode> {
         let TxnHeader { session, zxid, time_ms, .. } = *preparation.header;
         self.require_session(session)?;
-        let node = self.find(Key { path: &path, hash });
-        let node = node.ok_or_else(|| missing(&path))?;
+        let node = self.find(Key { path: &path, hash }).ok_or_else(|| missing_node_error(&path))?;
         self.require_permission_once(preparation, &node, Perms::WRITE)?;
         require(quota::is_valid_write(&path, value.data), ErrorCode::BAD_ARGUMENTS)?;
         // Destructuring avoids a copy.
@@ -303,14 +297,14 @@ impl Tree {
             ..
         } = node.pending();
         let data_bytes = value.data.map_or(0, <[u8]>::len);
-        let difference = Difference { count: 0, bytes: data_bytes as i64 - bytes_before as i64 };
+        let difference = UsageChange { count: 0, bytes: data_bytes as i64 - bytes_before as i64 };
         // T30: the quota is checked before the version.
         self.check_quota(&path, difference)?;
         let version = next_version(stat.version, version)?;
         self.prepare_quota(zxid, &path, difference);
         (stat.version, stat.mzxid, stat.mtime_ms) = (version, zxid, time_ms);
         let crc = self.digests.crc_of_content(&path, content_crc, &stat);
-        self.digests.prepare(crc_before, crc);
+        self.digests.replace_prepared_crc(crc_before, crc);
         let action = PlannedAction::SetData { data: preparation.put_path_and_data(&path, value, out) };
         out.extend_from_slice(&version.to_be_bytes());
         let pending = PendingZnode { exists: true, stat, children, data_bytes, owner, crc, acl, bookmark };
@@ -330,7 +324,7 @@ impl Tree {
         let TxnHeader { session, zxid, .. } = *preparation.header;
         self.require_session(session)?;
         let Some(node) = self.find(Key { path: &path, hash }) else {
-            let incarnation = ZnodeIncarnation::decode(&path).ok_or_else(|| missing(&path))?;
+            let incarnation = ZnodeIncarnation::decode(&path).ok_or_else(|| missing_node_error(&path))?;
             return self.prepare_incarnation_check(preparation, incarnation, version, out);
         };
         self.require_permission_once(preparation, &node, Perms::READ)?;
@@ -368,7 +362,7 @@ impl Tree {
     }
 
     #[inline]
-    fn require(&self, needs: NeededSession, session: SessionId) -> Result<(), ErrorCode> {
+    fn require_needed_session(&self, needs: NeededSession, session: SessionId) -> Result<(), ErrorCode> {
         match needs {
             NeededSession::None => Ok(()),
             NeededSession::Any => self.require_session(session),
@@ -387,7 +381,7 @@ impl Tree {
     ) -> Result<(), ErrorCode> {
         let list = node.acl();
         // No applied or prepared ACL is freed during the request, so no other ACL can get this address.
-        if list.len() > acl::FEW
+        if list.len() > acl::UNHASHED_MAX
             && let Some(granted) = &mut preparation.granted
             && !granted.insert((list.as_ptr().addr(), perms))
         {
@@ -397,8 +391,7 @@ impl Tree {
     }
 }
 
-/// The error for a path that names no node.
-fn missing(path: &str) -> ErrorCode {
+fn missing_node_error(path: &str) -> ErrorCode {
     if path::is_valid(path) { ErrorCode::NO_NODE } else { ErrorCode::BAD_ARGUMENTS }
 }
 
