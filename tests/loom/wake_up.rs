@@ -124,7 +124,7 @@ fn lanes_lose_no_wake_up() {
     ];
     let unneeded = [
         // The flag publishes no data.
-        "ring_for: swap",
+        "ring_unless: swap",
         "ring_always: store",
         // The push to the other lane publishes the debt.
         "owe: store",

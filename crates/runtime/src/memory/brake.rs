@@ -80,11 +80,10 @@ impl Trickle {
 pub struct Brake {
     /// The smallest footprint since readers last retained nothing.
     least_footprint: u64,
-    /// The allowance: how far the footprint may exceed `least_footprint` until the slowest needed reader
-    /// advances.
-    allowed: u64,
+    /// How far the footprint may exceed `least_footprint` until the slowest needed reader advances.
+    allowance: u64,
     /// That reader's progress, and the time of its last advance, in milliseconds.
-    slowest: Option<(f32, u64)>,
+    slowest_progress: Option<(f32, u64)>,
     trickle: Trickle,
     credit: Option<u64>,
     is_overrun: bool,
@@ -117,17 +116,18 @@ impl Brake {
         let is_used_up = size.room(Mark::Last) == 0;
         let Some(progress) = progress.filter(|_| size.limit_bytes < u64::MAX) else {
             *self = Self { least_footprint: self.least_footprint, ..Self::default() };
+            // Optional readers are cancelled at `Mark::Last`, or at `Mark::Full` after much growth.
             let is_too_much = is_used_up || growth >= min_earning && size.room(Mark::Full) == 0;
             return if is_too_much { ReaderVerdict::CancelOptional } else { ReaderVerdict::Continue };
         };
-        let stalled_ms = self.earn(progress, growth, size, now.now_ms);
-        let allowance = self.allowed.saturating_sub(growth);
-        let trickle = self.trickle.step(now, allowance == 0);
+        let stalled_ms = self.raise_allowance(progress, growth, size, now.now_ms);
+        let unused_allowance = self.allowance.saturating_sub(growth);
+        let trickle = self.trickle.step(now, unused_allowance == 0);
         if size.room(Mark::Full) > 0 {
             self.trickle.limit_overdraft();
         }
         self.is_overrun = is_used_up && growth > min_earning;
-        let credit = if self.is_overrun { 0 } else { allowance.max(trickle) };
+        let credit = if self.is_overrun { 0 } else { unused_allowance.max(trickle) };
         self.credit = Some(credit);
         // A tiny credit counts as short: it slows all writes, even those that create no old version.
         if credit > min_earning / OVERDRAFT_DIVISOR {
@@ -146,23 +146,24 @@ impl Brake {
 
     /// Raises the allowance, by dividing the room evenly over the reader's remaining work. Returns the
     /// milliseconds since the reader last advanced.
-    fn earn(&mut self, progress: f32, growth: u64, size: Measurement, now_ms: u64) -> u64 {
+    fn raise_allowance(&mut self, progress: f32, growth: u64, size: Measurement, now_ms: u64) -> u64 {
         let (budget, room) = (MemoryBudget::of(size.limit_bytes), size.room(Mark::Borrow));
         // Half of the memory below the last mark is left for the trickle, so that small writes continue.
         let [min_earning, queued] = [min_earning_bytes(size), queued_bytes_max(budget)]
             .map(|bytes| bytes.min(size.room(Mark::Last) / 2));
-        if self.slowest.is_none() {
+        if self.slowest_progress.is_none() {
             // Every later write waits for those that are queued already.
-            self.allowed = growth + (room / 2).max(queued);
+            self.allowance = growth + (room / 2).max(queued);
         }
-        let (before, since_ms) = self.slowest.unwrap_or((progress, now_ms));
+        let (before, since_ms) = self.slowest_progress.unwrap_or((progress, now_ms));
         let advance = (progress - before).max(0.0);
-        let part = (advance / (1.0 - before).max(f32::EPSILON)).min(1.0);
-        let earned = (room as f32 * part).max(min_earning as f32 * advance) as u64;
-        let carried = self.allowed.max(growth.saturating_sub(min_earning / OVERDRAFT_DIVISOR));
-        self.allowed = (carried + earned).clamp((growth + room) / 2, growth + room.max(queued));
+        let part_of_remaining_work = (advance / (1.0 - before).max(f32::EPSILON)).min(1.0);
+        let earned = (room as f32 * part_of_remaining_work).max(min_earning as f32 * advance) as u64;
+        // An overdraft is forgiven, except for the part that `OVERDRAFT_DIVISOR` sets.
+        let carried = self.allowance.max(growth.saturating_sub(min_earning / OVERDRAFT_DIVISOR));
+        self.allowance = (carried + earned).clamp((growth + room) / 2, growth + room.max(queued));
         let since_ms = if progress.to_bits() == before.to_bits() { since_ms } else { now_ms };
-        self.slowest = Some((progress, since_ms));
+        self.slowest_progress = Some((progress, since_ms));
         now_ms - since_ms
     }
 }

@@ -33,12 +33,10 @@ pub struct TreeMemory {
 /// The [sum](super) as the kernel counts it, and the limit that applies to it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Measurement {
-    /// The memory in use.
     pub bytes: u64,
     /// The part of `bytes` that is outside the process: its sockets, and its files on a tmpfs.
     pub outside_bytes: u64,
-    /// The unused part of the pool, and the [reserve for writes](write_reserve_bytes). They are not in
-    /// `bytes`.
+    /// The unused part of the pool, and the [reserve for writes](write_reserve_bytes). Not in `bytes`.
     pub reserved_bytes: u64,
     /// The part of `bytes` that is a short peak: it was allocated recently, and may soon be freed. Most of it
     /// is copies of writes, which `reserved_bytes` already counts.
@@ -52,6 +50,7 @@ pub struct Measurement {
 impl Measurement {
     /// The measurement that is closer to its limit.
     fn tighter(self, other: Self) -> Self {
+        // Compares `sum / limit` of both, cross-multiplied.
         let product = |a: Self, b: Self| u128::from(a.sum()) * u128::from(b.limit_bytes);
         if product(other, self) > product(self, other) { other } else { self }
     }

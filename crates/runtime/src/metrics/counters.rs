@@ -124,7 +124,6 @@ pub struct CoreCounters {
     pub bytes_received: Counter,
     /// Bytes of replies and events, length prefixes included.
     pub bytes_sent: Counter,
-    /// Bytes of watch events.
     pub watch_bytes: Counter,
     /// Open connections, with or without a session.
     pub connections: Gauge,
@@ -132,11 +131,9 @@ pub struct CoreCounters {
     pub outstanding: Gauge,
     /// Current watches. A connection's watch on a path counts once for each kind of watch.
     pub watches: Gauge,
-    /// Requests for new sessions.
     pub connection_requests: Counter,
     /// Sessions resumed on a new connection.
     pub session_renewals: Counter,
-    /// Connections refused because of a limit.
     pub connections_rejected: Counter,
     /// Connections that the server closed (bad input, expired, slow reader, limits).
     pub connections_dropped: Counter,
@@ -161,7 +158,6 @@ pub struct CoreCounters {
     pub ensemble_names_wrong: Counter,
     /// Ensemble name checks skipped because there was no name to compare.
     pub ensemble_names_skipped: Counter,
-    /// Watch events delivered, by kind.
     pub watches_fired: WatchesFired,
     /// From reading a request to writing its reply.
     pub latencies: OperationLatencies,
@@ -173,7 +169,6 @@ pub struct CoreCounters {
     pub write_picker: Picker,
     /// The stage latencies of sampled writes, in the order of [`STAGES`], in milliseconds.
     pub stages: [Histogram; STAGES.len()],
-    /// Sizes of replies.
     pub response_bytes: SizeGauge,
     /// Reads and writes by the first component of their paths.
     pub namespaces: NamespaceCounters,
@@ -181,7 +176,6 @@ pub struct CoreCounters {
     pub list_cache_hits: Counter,
     /// Long lists of children that had to be collected from the tree.
     pub list_cache_misses: Counter,
-    /// The memory of this core's watches, bytes.
     pub watch_memory_bytes: Gauge,
     /// The memory in the buffers of this core's connections, bytes.
     pub socket_memory_bytes: Gauge,
@@ -207,12 +201,9 @@ pub struct WatchesFired {
 /// The AdminServer thread's counters for the commands `snapshot` and `restore`.
 #[derive(Debug, Default)]
 pub struct BackupCounters {
-    /// Snapshots that could not be written.
     pub snapshot_errors: Counter,
-    /// Snapshots refused by the rate limit.
     pub snapshots_limited: Counter,
     pub restore_errors: Counter,
-    /// Restores refused by the rate limit.
     pub restores_limited: Counter,
 }
 
@@ -227,7 +218,6 @@ pub struct MemoryCounters {
     pub refusals: Counter,
 }
 
-/// The counters of the pipeline.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct PipelineCounters {
@@ -286,13 +276,11 @@ pub struct PipelineCounters {
     pub learner_proposals: Counter,
     /// Transactions that a leader committed to this server as a learner.
     pub learner_commits: Counter,
-    /// The duration of each flush of the log.
     pub flush_latency: Histogram,
     /// Flushes that took longer than `fsync.warningthresholdms`.
     pub flushes_slow: Counter,
     /// The number of records in each flush.
     pub flush_records: Histogram,
-    /// The duration of each snapshot.
     pub snapshot_latency: Histogram,
     pub snapshot_errors: Counter,
     /// Sizes of transactions, in bytes.

@@ -18,13 +18,14 @@ const HANDOVER_WINDOW: Duration = Duration::from_secs(2);
 pub struct EnsembleEvent {
     pub at: Instant,
     pub text: String,
+    /// Whether the console shows it as a failure.
     pub is_bad: bool,
 }
 
 /// The most recent events, and the state against which the next change is detected.
 #[derive(Debug, Default)]
 pub struct EnsembleEvents {
-    own: ServerId,
+    own_id: ServerId,
     /// Oldest first.
     events: VecDeque<EnsembleEvent>,
     /// The last leader that had a quorum, with its epoch.
@@ -32,7 +33,7 @@ pub struct EnsembleEvents {
     /// Since when this member has had no leader; `None` while it has one.
     looking_since: Option<Instant>,
     /// When the last leader was seen to hand over.
-    handed_over: Option<Instant>,
+    handed_over_at: Option<Instant>,
     /// A quorum has deposed the last leader, which then votes as in a handover.
     is_deposed: bool,
     leader_changes: u64,
@@ -43,8 +44,8 @@ pub struct EnsembleEvents {
 }
 
 impl EnsembleEvents {
-    pub(super) fn new(own: ServerId, started: Instant) -> Self {
-        let mut events = Self { own, looking_since: Some(started), ..Self::default() };
+    pub(super) fn new(own_id: ServerId, started: Instant) -> Self {
+        let mut events = Self { own_id, looking_since: Some(started), ..Self::default() };
         events.push(started, "This server started".to_owned(), false);
         events
     }
@@ -57,7 +58,7 @@ impl EnsembleEvents {
         let before = self.leadership.replace((leader, epoch));
         let waited = looking_since.map_or(String::new(), |since| format!(", after {}", duration(now, since)));
         if before != self.leadership {
-            (self.handed_over, self.is_deposed) = (None, false);
+            (self.handed_over_at, self.is_deposed) = (None, false);
             self.leader_changes += u64::from(before.is_some());
             self.push(now, format!("Server {leader} leads epoch {epoch}{waited}"), false);
             self.is_present.insert(leader, true);
@@ -67,9 +68,8 @@ impl EnsembleEvents {
         }
         let links = quorum.links.iter().filter(|_| mode == Mode::Leader);
         let learners: Vec<ServerId> = links.filter_map(|link| link.server).collect();
-        for server in
-            std::mem::take(&mut self.learners).into_iter().filter(|server| !learners.contains(server))
-        {
+        let previous_learners = std::mem::take(&mut self.learners);
+        for server in previous_learners.into_iter().filter(|server| !learners.contains(server)) {
             self.note_absent(now, server, "left");
         }
         for server in &learners {
@@ -84,7 +84,7 @@ impl EnsembleEvents {
         self.learners.clear();
         if let (None, Some((leader, _))) = (self.looking_since, self.leadership) {
             self.looking_since = Some(now);
-            let text = match leader == self.own {
+            let text = match leader == self.own_id {
                 true => "This server stepped down".to_owned(),
                 false => format!("Lost the leader, server {leader}"),
             };
@@ -96,19 +96,19 @@ impl EnsembleEvents {
     /// Records that `server` hands over. If it was the leader, its loss is not shown as a failure.
     pub fn note_handover(&mut self, now: Instant, server: ServerId) {
         if !self.is_deposed && self.leadership.is_some_and(|(leader, _)| leader == server) {
-            self.handed_over = Some(now);
+            self.handed_over_at = Some(now);
             self.mark_handover(server);
         }
     }
 
     /// Records that a quorum has deposed the leader.
     pub const fn note_deposition(&mut self) {
-        (self.handed_over, self.is_deposed) = (None, true);
+        (self.handed_over_at, self.is_deposed) = (None, true);
     }
 
     /// Rewrites the event for the loss of `leader`, if a handover caused the loss.
     fn mark_handover(&mut self, leader: ServerId) {
-        if let (Some(lost), Some(handed)) = (self.looking_since, self.handed_over)
+        if let (Some(lost), Some(handed)) = (self.looking_since, self.handed_over_at)
             && lost.max(handed) - lost.min(handed) <= HANDOVER_WINDOW
             && let Some(event) = self.events.iter_mut().rfind(|event| event.at == lost)
         {

@@ -59,7 +59,7 @@ impl Histogram {
 
     #[inline]
     pub fn record_many(&self, value: u64, times: u64) {
-        let value = if value > VALUE_MAX { VALUE_MAX } else { value };
+        let value = value.min(VALUE_MAX);
         let count = &self.counts[bucket_of(value)];
         count.store(count.load(Relaxed) + times, Relaxed);
         self.sum.store(self.sum.load(Relaxed).wrapping_add(value.wrapping_mul(times)), Relaxed);
@@ -172,10 +172,8 @@ impl Reading {
         for (bucket, in_bucket) in self.counts.iter().enumerate() {
             passed += in_bucket;
             if passed >= rank {
-                return match self.max {
-                    0 => bucket_end(bucket),
-                    max => bucket_end(bucket).min(max),
-                };
+                // A maximum of 0 may have been reset, so it is no bound.
+                return if self.max == 0 { bucket_end(bucket) } else { bucket_end(bucket).min(self.max) };
             }
         }
         self.max

@@ -16,7 +16,6 @@ const SERIES_MAX: usize = 32;
 /// Longer names are truncated.
 const NAME_CHARS_MAX: usize = 100;
 
-/// The way in which a client was limited.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Limited {
     RequestDelayed,

@@ -3,7 +3,6 @@
 use std::net::SocketAddr;
 use zkfast_wire::ServerId;
 
-/// The traffic of one connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Traffic {
     pub packets_received: u64,
@@ -22,7 +21,6 @@ pub struct LinkMetrics {
     pub link: u64,
     /// The peer's server id, if it has sent one.
     pub server: Option<ServerId>,
-    /// The peer's address.
     pub address: SocketAddr,
     /// Whether the peer is the leader, to which this server has connected.
     pub is_leader: bool,

@@ -6,13 +6,12 @@ use crate::memory::{Mark, facts::SharedFacts};
 /// How close the server is to its memory limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct MemoryStatus {
-    /// The limit of the process; 0 if there is none.
+    /// The limit of the process.
     pub limit_bytes: u64,
     /// The memory of the process without mapped files, plus a reserve for deleting all ephemerals; 0 without
     /// a limit.
     pub used_bytes: u64,
-    /// How large the tree may grow; on a leader, by the largest limit that a quorum has. 0 if there is no
-    /// limit.
+    /// How large the tree may grow. A leader uses the largest limit that a quorum has.
     pub tree_limit_bytes: u64,
     /// The estimated memory of the tree.
     pub tree_bytes: u64,

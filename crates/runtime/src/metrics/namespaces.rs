@@ -42,8 +42,7 @@ struct NamespaceTable {
 }
 
 impl NamespaceTable {
-    /// The slot of `name`. A new name gets a free slot, or that of [`OTHER`] once the table has
-    /// [`NAMES_MAX`].
+    /// The slot of `name`. A new name gets a free slot, or that of [`OTHER`] if the table is full.
     fn slot(&self, name: &[u8]) -> usize {
         let mut slot = name.iter().fold(0, |hash, byte| (hash * 31 + usize::from(*byte)) % SLOTS);
         loop {
@@ -110,6 +109,7 @@ impl NamespaceCounters {
     fn take_weight(&self, now_ms: impl FnOnce() -> u64) -> u64 {
         let left = self.exact_left.get();
         self.exact_left.set(left.saturating_sub(1));
+        // The clock is read only when `exact_left` is used up. That is refilled at most once a second.
         if let Some(now_ms) = (left <= 1).then(now_ms).filter(|now_ms| *now_ms >= self.filled_ms.get() + 1000)
         {
             self.filled_ms.set(now_ms);

@@ -17,8 +17,7 @@ pub const STALL_MS: u64 = 2000;
 pub struct ReadinessReport(Mutex<Option<(Instant, Option<&'static str>)>>);
 
 impl ReadinessReport {
-    /// `obstacle` is the reason why no session can be opened, if any. Call this several times per
-    /// [`STALL_MS`].
+    /// `obstacle` is why no session can be opened, if any. Call this several times per [`STALL_MS`].
     #[inline]
     pub fn report(&self, obstacle: Option<&'static str>) {
         *locked(&self.0) = Some((Instant::now(), obstacle));

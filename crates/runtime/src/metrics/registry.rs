@@ -55,7 +55,7 @@ pub struct MetricsRegistry {
     serving: AtomicBool,
     is_member: bool,
     keeper: KeeperOffer,
-    start: OnceLock<StartStatus>,
+    start_status: OnceLock<StartStatus>,
     accept_loss_command: OnceLock<String>,
     admin_server: OnceLock<(SocketAddr, Https)>,
     trace_mask: AtomicI64,
@@ -66,8 +66,7 @@ pub struct MetricsRegistry {
 }
 
 impl MetricsRegistry {
-    /// A registry for a server that is not serving yet. `client_port` is the bound port, or 0 if there is
-    /// none.
+    /// A registry for a server that is not serving yet. `client_port` is the bound port, or 0 without one.
     pub fn new(client_cores: usize, cfg: &Config, client_port: u16) -> Self {
         let absolute = |dir: &Path| std::path::absolute(dir).unwrap_or(dir.to_path_buf());
         let dirs = zkfast_storage::DataDirs::new(&cfg.data_dir, Some(&cfg.data_log_dir));
@@ -101,7 +100,7 @@ impl MetricsRegistry {
             serving: AtomicBool::new(false),
             is_member: cfg.is_distributed(),
             keeper: KeeperOffer::new(cfg),
-            start: OnceLock::new(),
+            start_status: OnceLock::new(),
             accept_loss_command: OnceLock::new(),
             admin_server: OnceLock::new(),
             trace_mask: AtomicI64::new(DEFAULT_TRACE_MASK),
@@ -253,7 +252,7 @@ impl MetricsRegistry {
 
     /// Records the time that loading the state took. Only the first call has an effect.
     pub fn set_start(&self, start: StartStatus) {
-        let _ = self.start.set(start);
+        let _ = self.start_status.set(start);
     }
 
     /// Stores the mask set by `stmk` (row O87).
@@ -276,13 +275,13 @@ impl MetricsRegistry {
         *locked(&self.notice) = notice;
     }
 
-    /// The counters of all client cores.
+    /// The counters of the client cores, followed by those of the thread that accepts connections.
     pub fn cores(&self) -> &[Arc<CoreCounters>] {
         &self.cores
     }
 
-    /// The role, with a member's `peer_state`. Never blocks: it is `unknown` while another thread holds the
-    /// lock.
+    /// The role, with a member's `peer_state`. It is `unknown` while another thread holds the lock, so that
+    /// the call never blocks.
     pub fn role_now(&self) -> String {
         match self.quorum.try_lock().ok().and_then(|quorum| quorum.clone()) {
             Some((mode, quorum)) => format!("{} ({})", server_state(mode, Some(&quorum)), quorum.peer_state),
@@ -310,6 +309,7 @@ impl MetricsRegistry {
         let serving = self.is_serving() && !(self.is_member && mode == Mode::Standalone);
         let core_cpu_ms = locked(&self.core_cpu_ms).clone();
         let certificate_days = locked(&self.certificate_days).clone();
+        // The last entry belongs to the thread that accepts connections.
         let cores = self.cores[..self.cores.len() - 1].iter().map(|core| CoreStatus {
             connections: core.connections.get(),
             outstanding: core.outstanding.get(),
@@ -354,7 +354,7 @@ impl MetricsRegistry {
             response_bytes: combine_sizes(self.cores.iter().map(|core| core.response_bytes.read())),
             record_bytes: self.pipeline.record_bytes.read(),
             settings,
-            start: self.start.get().copied(),
+            start: self.start_status.get().copied(),
             directory_bytes,
             trace_mask: self.trace_mask.load(Relaxed),
             ..StatusSnapshot::default()

@@ -98,7 +98,6 @@ impl PickedRequests {
 /// The sampled sessions and paths, each with its estimated reads and writes a second.
 #[derive(Debug)]
 pub struct Busiest {
-    /// By path.
     pub paths: Vec<(String, [f64; 2])>,
     /// By session and the address of its connection.
     pub sessions: Vec<((SessionId, SocketAddr), [f64; 2])>,

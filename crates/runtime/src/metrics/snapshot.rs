@@ -48,7 +48,6 @@ impl Mode {
     }
 }
 
-/// The server at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct StatusSnapshot {
     /// False while looking for a leader, starting or stopping: most four-letter commands then return only a notice.
@@ -86,7 +85,6 @@ pub struct StatusSnapshot {
     pub disks: Vec<DiskSpace>,
     /// New epochs that this member has joined since its start, after the first.
     pub leader_changes: u64,
-    /// Each client core.
     pub cores: Vec<CoreStatus>,
     /// CPU time in milliseconds by core. Empty without an HTTP port, whose thread reads it.
     pub core_cpu_ms: BTreeMap<String, u64>,
@@ -132,7 +130,6 @@ impl StatusSnapshot {
     }
 }
 
-/// The file system of a data directory.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskSpace {
     /// `data` for `dataDir`, `log` for `dataLogDir`.
@@ -142,7 +139,6 @@ pub struct DiskSpace {
     pub total_bytes: u64,
 }
 
-/// The load of one client core.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CoreStatus {
     pub connections: u64,
@@ -279,7 +275,6 @@ impl Spans {
     }
 }
 
-/// The status specific to the leader.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeaderStatus {
     pub learners: u64,
@@ -293,10 +288,8 @@ pub struct LeaderStatus {
     pub leader_uptime_ms: u64,
 }
 
-/// One connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionStatus {
-    /// The client's address.
     pub peer: SocketAddr,
     /// Java's interest ops: 1 for reading, 4 for writing, 0 for a connection that sent a four-letter command.
     pub interest: u32,
@@ -305,13 +298,11 @@ pub struct ConnectionStatus {
     /// Packets, as is `sent`.
     pub received: u64,
     pub sent: u64,
-    /// Whether the connection uses TLS.
     pub is_secure: bool,
     /// The session's status, once there is a session.
     pub session: Option<SessionStatus>,
 }
 
-/// The session of a connection.
 #[derive(Clone, Debug)]
 pub struct SessionStatus {
     pub id: SessionId,

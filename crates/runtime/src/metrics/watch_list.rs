@@ -16,11 +16,11 @@ pub struct WatchListing {
     counts: Vec<WatchCounts>,
 }
 
-/// The watches of one core, counted.
 #[derive(Debug)]
 pub struct WatchCounts {
     sessions: HashSet<SessionId>,
     watches: usize,
+    /// With one core, the number of watched paths.
     paths: usize,
     /// With several cores, a hash of each path: a path that is watched on two of them counts once.
     hashes: Option<Vec<u64>>,

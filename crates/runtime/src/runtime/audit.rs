@@ -78,7 +78,6 @@ pub enum AuditResult {
 /// A client, as the log names it.
 #[derive(Clone, Debug)]
 pub struct AuditedClient {
-    /// The client's authenticated identities.
     pub identities: Arc<[Id<'static>]>,
     pub address: IpAddr,
 }
@@ -115,39 +114,37 @@ pub enum AuditOrder {
     Stop,
 }
 
-/// The sending end of the audit queue.
 #[derive(Clone, Debug)]
 pub struct AuditSender {
     orders: Sender<AuditOrder>,
     timeout: Duration,
-    lost: Arc<AtomicU64>,
+    lost_lines: Arc<AtomicU64>,
 }
 
-/// The receiving end of the audit queue.
 #[derive(Debug)]
 pub struct AuditReceiver {
     pub orders: Receiver<AuditOrder>,
-    lost: Arc<AtomicU64>,
+    lost_lines: Arc<AtomicU64>,
 }
 
 /// Creates an audit queue with a capacity of `lines`.
 pub fn audit_lane(lines: usize) -> (AuditSender, AuditReceiver) {
     let (sender, orders) = bounded(lines);
-    let lost = Arc::new(AtomicU64::new(0));
+    let lost_lines = Arc::new(AtomicU64::new(0));
     (
-        AuditSender { orders: sender, timeout: TIMEOUT, lost: Arc::clone(&lost) },
-        AuditReceiver { orders, lost },
+        AuditSender { orders: sender, timeout: TIMEOUT, lost_lines: Arc::clone(&lost_lines) },
+        AuditReceiver { orders, lost_lines },
     )
 }
 
 impl AuditSender {
-    /// Queues an event. Blocks if the queue is full, as described in the module documentation.
+    /// Queues an event. If the queue is full, waits for room, unless the writer has unreported lost lines.
     #[inline]
     pub fn record(&self, event: AuditEvent) {
         let Err(refused) = self.orders.try_send(AuditOrder::Line(event)) else { return };
         let order = refused.into_inner();
-        if self.lost.load(Relaxed) > 0 || self.orders.send_timeout(order, self.timeout).is_err() {
-            self.lost.fetch_add(1, Relaxed);
+        if self.lost_lines.load(Relaxed) > 0 || self.orders.send_timeout(order, self.timeout).is_err() {
+            self.lost_lines.fetch_add(1, Relaxed);
         }
     }
 
@@ -161,7 +158,7 @@ impl AuditSender {
 impl AuditReceiver {
     /// How many lines were lost since the last call.
     pub fn take_lost(&self) -> u64 {
-        self.lost.swap(0, Relaxed)
+        self.lost_lines.swap(0, Relaxed)
     }
 }
 

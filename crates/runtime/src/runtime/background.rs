@@ -14,11 +14,10 @@ const BACKGROUND_NICE: i32 = 10;
 /// simulated.
 #[derive(Clone, Copy, Debug)]
 pub struct BackgroundTasks {
-    everywhere: HelperCpus,
-    time: Option<&'static ManualTime>,
+    cpus: HelperCpus,
+    manual_time: Option<&'static ManualTime>,
 }
 
-/// A started background task.
 #[derive(Debug)]
 pub struct BackgroundTask(Option<JoinHandle<()>>);
 
@@ -26,33 +25,32 @@ impl BackgroundTasks {
     /// Creates the task starter for a server with this clock. Tasks get the calling thread's current CPU affinity, so call this
     /// before pinning the thread.
     pub fn new(clock: Clock) -> Self {
-        Self { everywhere: HelperCpus::like_this_thread(), time: clock.manual_time() }
+        Self { cpus: HelperCpus::like_this_thread(), manual_time: clock.manual_time() }
     }
 
     /// Runs `work` on a new thread.
     pub fn start(self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<BackgroundTask> {
-        if self.time.is_some_and(ManualTime::is_work_instant) {
+        if self.manual_time.is_some_and(ManualTime::is_work_instant) {
             work();
             return Ok(BackgroundTask(None));
         }
-        let thread = self.everywhere.spawn(name, move || {
-            if self.time.is_none_or(ManualTime::may_work) {
+        let thread = self.cpus.spawn(name, move || {
+            if self.manual_time.is_none_or(ManualTime::may_work) {
                 work();
             }
         });
         Ok(BackgroundTask(Some(thread?)))
     }
 
-    /// Whether the clock is manual.
     #[inline]
     pub(crate) const fn is_simulated(self) -> bool {
-        self.time.is_some()
+        self.manual_time.is_some()
     }
 
     /// Starts a task for which the caller is about to wait. With a manual clock, or if no thread can be created,
     /// it runs on the calling thread.
     pub fn start_or_run(self, name: &str, work: impl FnOnce() + Clone + Send + 'static) {
-        if self.time.is_some() || self.everywhere.spawn(name, work.clone()).is_err() {
+        if self.manual_time.is_some() || self.cpus.spawn(name, work.clone()).is_err() {
             work();
         }
     }
@@ -73,7 +71,7 @@ impl BackgroundTasks {
     /// Runs `work` on a low-priority thread, which inherits the caller's name, and waits for it. If no thread
     /// can be created, `work` is not run.
     pub fn try_in_background(self, work: impl FnOnce() + Send) {
-        if self.time.is_some() {
+        if self.manual_time.is_some() {
             return work();
         }
         std::thread::scope(|scope| {
@@ -87,7 +85,7 @@ impl BackgroundTasks {
     /// On Linux this lowers only the calling thread's priority. If it fails, the task competes with the
     /// cores.
     pub fn lower_priority(self) {
-        if self.time.is_none() {
+        if self.manual_time.is_none() {
             let _ = rustix::process::nice(BACKGROUND_NICE);
         }
     }

@@ -28,7 +28,6 @@ pub struct ManualTime {
     wall_ms: AtomicI64,
     /// The time that each reading of the monotonic clock takes.
     reading_ns: AtomicU64,
-    /// Whether background tasks run at once, hang or are cancelled.
     work: Mutex<BackgroundWork>,
     work_changes: Condvar,
 }
@@ -119,7 +118,6 @@ impl Clock {
         }
     }
 
-    /// The underlying time source, if this is a manual clock.
     #[inline]
     pub const fn manual_time(&self) -> Option<&'static ManualTime> {
         match self.0 {

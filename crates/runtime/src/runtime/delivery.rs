@@ -11,7 +11,6 @@ use std::sync::Arc;
 use zkfast_tree::{Answer, Changes, MultiAnswer, Reader};
 use zkfast_wire::{ErrorCode, SessionId, Zxid};
 
-/// From the pipeline to a client core.
 #[derive(Debug)]
 pub enum Delivery {
     /// Committed and applied transactions, in zxid order. All cores share the one allocation.
@@ -60,7 +59,6 @@ pub enum Delivery {
     Stop,
 }
 
-/// Why the pipeline wants a connection closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CloseReason {
     /// The session was resumed on another connection (C12). Answered by `Submission::Closed`.

@@ -69,15 +69,15 @@ impl Generations {
 impl Departures {
     /// A core has closed a connection of `session`. `may_expire` is false if the session has ended or moved.
     pub fn connection_ended(&self, session: SessionId, departure: EndedConnection, may_expire: bool) {
-        if let Some(departure) = self.note(session, departure, may_expire) {
-            report(session, &departure, departure.ended_ms);
+        if let Some(departure) = self.record_end(session, departure, may_expire) {
+            log_expiry(session, &departure, departure.ended_ms);
         }
     }
 
     /// The pipeline has applied the expiry of `session`. `connection` is its open connection to this server.
     pub fn session_expired(&self, session: SessionId, connection: Option<ConnectionId>, now_ms: u64) {
-        if let Some(departure) = self.expire(session, connection) {
-            report(session, &departure, now_ms);
+        if let Some(departure) = self.record_expiry(session, connection) {
+            log_expiry(session, &departure, now_ms);
         }
     }
 
@@ -87,7 +87,7 @@ impl Departures {
     }
 
     /// Records an ended connection. If its session has already expired, returns it for logging instead.
-    fn note(
+    fn record_end(
         &self,
         session: SessionId,
         mut departure: EndedConnection,
@@ -98,6 +98,7 @@ impl Departures {
         let mut entries = locked(&self.0);
         match entries.remove(session) {
             Some(Entry::Expired(open)) if open == departure.connection => return Some(departure),
+            // An earlier connection has ended. The expiry still waits for the end of the last one.
             Some(waiting @ Entry::Expired(_)) => entries.insert(session, waiting),
             _ if may_expire => entries.insert(session, Entry::Departed(departure)),
             _ => {}
@@ -106,7 +107,7 @@ impl Departures {
     }
 
     /// Records an expiry. If the session's last connection has already ended, returns it for logging instead.
-    fn expire(&self, session: SessionId, connection: Option<ConnectionId>) -> Option<EndedConnection> {
+    fn record_expiry(&self, session: SessionId, connection: Option<ConnectionId>) -> Option<EndedConnection> {
         let mut entries = locked(&self.0);
         match entries.remove(session) {
             // The pipeline learns of a connection's end later than this table.
@@ -121,7 +122,7 @@ impl Departures {
     }
 }
 
-fn report(session: SessionId, departure: &EndedConnection, now_ms: u64) {
+fn log_expiry(session: SessionId, departure: &EndedConnection, now_ms: u64) {
     let EndedConnection { peer, user, timeout_ms, last_packet_ms, ended_ms, reason, .. } = departure;
     let ago_ms = now_ms.saturating_sub(*ended_ms);
     let end = match *reason {
@@ -168,20 +169,21 @@ mod tests {
     fn last_connection_is_reported_once_in_any_order() {
         let departures = Departures::default();
         for known in [None, Some(connection(1))] {
-            assert!(departures.note(SESSION, departure(1), true).is_none());
+            assert!(departures.record_end(SESSION, departure(1), true).is_none());
             assert!(
-                departures.expire(SESSION, known).is_some() && departures.expire(SESSION, None).is_none()
+                departures.record_expiry(SESSION, known).is_some()
+                    && departures.record_expiry(SESSION, None).is_none()
             );
         }
         // The client has reconnected.
-        departures.note(SESSION, departure(1), true);
-        assert!(departures.expire(SESSION, Some(connection(2))).is_none());
-        assert!(departures.note(SESSION, departure(3), true).is_none());
-        assert!(departures.note(SESSION, departure(2), false).is_some());
+        departures.record_end(SESSION, departure(1), true);
+        assert!(departures.record_expiry(SESSION, Some(connection(2))).is_none());
+        assert!(departures.record_end(SESSION, departure(3), true).is_none());
+        assert!(departures.record_end(SESSION, departure(2), false).is_some());
 
-        departures.note(SESSION, departure(1), true);
+        departures.record_end(SESSION, departure(1), true);
         departures.session_closed(SESSION);
-        assert!(departures.expire(SESSION, None).is_none());
+        assert!(departures.record_expiry(SESSION, None).is_none());
     }
 
     /// Danger: sessions that continue on other servers, or long names, fill the memory.
@@ -189,10 +191,10 @@ mod tests {
     fn only_the_newest_departures_are_kept() {
         let departures = Departures::default();
         for session in 0..50_000 {
-            departures.note(SessionId(session), departure(1), true);
+            departures.record_end(SessionId(session), departure(1), true);
         }
         let kept = Vec::from_iter(
-            (0..50_000).rev().map_while(|session| departures.expire(SessionId(session), None)),
+            (0..50_000).rev().map_while(|session| departures.record_expiry(SessionId(session), None)),
         );
         assert!((GENERATION_ENTRIES..=2 * GENERATION_ENTRIES).contains(&kept.len()), "{}", kept.len());
         assert!(kept.iter().all(|one| one.user.capacity() <= USER_BYTES_MAX));

@@ -27,7 +27,6 @@ use zkfast_wire::Zxid;
 pub struct Rows {
     pub connections: Vec<ConnectionStatus>,
     pub sessions_dump: SessionsDump,
-    /// The pipeline's recent digests of the tree.
     pub digests: Vec<(Zxid, i64)>,
     /// Quotas by the first component of their paths.
     pub quotas: BTreeMap<String, NamespaceQuota>,
@@ -50,14 +49,13 @@ impl fmt::Debug for Inquirer {
     }
 }
 
-/// The collector for one command.
 #[derive(Debug)]
 pub struct Gather {
     word: Word,
     inquirer: Inquirer,
     task: Option<OperatorTask>,
     /// The number of cores that have not added their rows yet.
-    missing: AtomicUsize,
+    cores_left: AtomicUsize,
     omitted_ephemerals: AtomicUsize,
     /// The memory that the listing may still take. Negative once it is truncated.
     left_bytes: AtomicIsize,
@@ -73,7 +71,7 @@ impl Gather {
             word,
             inquirer,
             task: None,
-            missing: AtomicUsize::new(cores),
+            cores_left: AtomicUsize::new(cores),
             omitted_ephemerals: AtomicUsize::new(0),
             left_bytes: AtomicIsize::new(isize::MAX),
             rows: Mutex::default(),
@@ -174,7 +172,7 @@ impl Gather {
     /// the collector back.
     pub fn add(&self, mut rows: Rows) -> bool {
         locked(&self.rows).connections.append(&mut rows.connections);
-        self.missing.fetch_sub(1, Ordering::AcqRel) == 1
+        self.cores_left.fetch_sub(1, Ordering::AcqRel) == 1
     }
 
     /// Moves the rows into a status snapshot. Called once, when the collector has come back.

@@ -3,7 +3,6 @@
 use super::{gather::Gather, read_handle::ReadHandleRequest};
 use std::{net::SocketAddr, os::fd::OwnedFd, sync::Arc};
 
-/// A request to a client core.
 #[derive(Clone, Debug)]
 pub enum Inquiry {
     /// The cores' data for a four-letter command.
@@ -19,7 +18,6 @@ pub enum Inquiry {
 pub struct LocalConnection {
     /// The server's end, in non-blocking mode.
     pub socket: OwnedFd,
-    /// The address of the remote client.
     pub peer: SocketAddr,
     /// The subject of the client's certificate.
     pub subject: Option<String>,

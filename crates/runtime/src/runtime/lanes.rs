@@ -108,12 +108,12 @@ impl Doorbell {
     /// Wakes the core if it sleeps. Call after pushing.
     #[inline]
     pub fn ring(&self) {
-        self.ring_for(|| false);
+        self.ring_unless(|| false);
     }
 
     /// Wakes a sleeping core, unless it dozes and `can_wait` returns true.
     #[inline]
-    fn ring_for(&self, can_wait: impl FnOnce() -> bool) {
+    fn ring_unless(&self, can_wait: impl FnOnce() -> bool) {
         fence(Ordering::SeqCst);
         if self.shared.dozes.load(Ordering::Relaxed) && can_wait() {
             return;
@@ -227,7 +227,6 @@ pub fn timespec(duration: Duration) -> Timespec {
 const OWED: u8 = 1;
 const AWAITED: u8 = 2;
 
-/// The producing end of a lane.
 #[derive(Debug)]
 pub struct LaneSender<T> {
     queue: Arc<ArrayQueue<T>>,
@@ -235,7 +234,6 @@ pub struct LaneSender<T> {
     doorbell: Doorbell,
 }
 
-/// The consuming end of a lane.
 #[derive(Debug)]
 pub struct LaneReceiver<T> {
     queue: Arc<ArrayQueue<T>>,
@@ -264,7 +262,7 @@ impl<T> LaneSender<T> {
 
     /// As [`Self::ring`], but wakes a dozing consumer only if at least `count` values wait.
     pub fn ring_lazily(&self, count: usize) {
-        self.doorbell.ring_for(|| self.len() < count);
+        self.doorbell.ring_unless(|| self.len() < count);
     }
 
     /// Signals that the producer still has values to push, until [`Self::pay`].

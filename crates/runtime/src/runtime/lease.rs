@@ -56,8 +56,7 @@ impl Lease {
         Self { shortest_timeout_ms: Some(shortest_timeout_ms.into()), ..Self::default() }
     }
 
-    /// Sets the start of the lease, in milliseconds of the server's clock. `None` means that there is no
-    /// lease.
+    /// Sets the start of the lease, in milliseconds of the server's clock. `None` ends the lease.
     #[inline]
     pub fn renew(&self, start_ms: Option<u64>) {
         self.start_ms.store(start_ms.unwrap_or(NONE), Ordering::Relaxed);
@@ -79,8 +78,7 @@ impl Lease {
         self.start_ms.store(UNLIMITED, Ordering::Relaxed);
     }
 
-    /// Whether a session with this timeout may soon expire elsewhere, so that its client must be
-    /// disconnected.
+    /// Whether a session with this timeout may soon expire elsewhere, so its client must be disconnected.
     #[inline]
     pub fn is_over(&self, now_ms: u64, timeout_ms: i32) -> bool {
         let start_ms = self.start_ms.load(Ordering::Relaxed);

@@ -42,24 +42,24 @@ pub fn is_left_to_host() -> bool {
 /// Starts the thread that prefaults memory, and returns the listener for the tree. The thread sleeps until
 /// the tree grows. It ends at once if huge pages are disabled.
 pub fn start_prefault_thread() -> io::Result<GrowthListener> {
-    let newest = Arc::new(AtomicUsize::new(0));
-    let shared = Arc::clone(&newest);
+    let newest_stretch = Arc::new(AtomicUsize::new(0));
+    let shared = Arc::clone(&newest_stretch);
     let thread =
         HelperCpus::like_this_thread().spawn("memory", move || prefault_loop(&shared))?.thread().clone();
     Ok(GrowthListener::new(move |stretch| {
-        newest.store(stretch, Ordering::Relaxed);
+        newest_stretch.store(stretch, Ordering::Relaxed);
         thread.unpark();
     }))
 }
 
-fn prefault_loop(newest: &AtomicUsize) {
+fn prefault_loop(newest_stretch: &AtomicUsize) {
     // Small pages fault quickly, and a server without huge pages has no memory to spare.
     if rustix::thread::transparent_huge_pages_are_disabled() == Ok(true) {
         return;
     }
     stay_small();
     loop {
-        match newest.swap(0, Ordering::Relaxed) {
+        match newest_stretch.swap(0, Ordering::Relaxed) {
             0 => thread::park(),
             stretch => _ = prefault(stretch),
         }
@@ -133,8 +133,7 @@ pub fn reuse_freed() {
     unsafe { libmimalloc_sys::mi_collect(false) }
 }
 
-/// Counts a buffer that this helper thread has allocated and another will free. Calls [`reuse_freed`] every 2
-/// MiB.
+/// Counts a buffer that this thread has allocated and another will free. Calls [`reuse_freed`] every 2 MiB.
 #[inline]
 pub fn note_handed_over(bytes: usize) {
     thread_local!(static BYTES: Cell<usize> = const { Cell::new(0) });

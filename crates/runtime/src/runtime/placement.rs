@@ -1,6 +1,6 @@
 //! Which CPUs this process may use, and where its cores run.
 
-use std::{collections::HashMap, fmt, fs};
+use std::{cmp::Reverse, collections::HashMap, fmt, fs};
 use zkfast_config::cpus::{HostCpus, Pinning, allowed_cpus};
 
 /// A saved CPU affinity mask. A thread started by a pinned thread inherits its CPU; use this mask for threads that must not
@@ -36,7 +36,6 @@ impl HelperCpus {
 /// The CPUs to which the cores are pinned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Placement {
-    /// The cores are not pinned.
     Anywhere,
     /// One CPU for each core: those of the client cores in their order, then the pipeline's.
     Bound(Vec<usize>),
@@ -106,16 +105,13 @@ fn spread(cpus: &[Cpu], count: usize) -> Vec<usize> {
     for cpu in cpus {
         *cpus_per_cache.entry(&cpu.cache).or_default() += 1;
     }
-    let mut wanted: Vec<_> = cpus
-        .iter()
-        .enumerate()
-        .map(|(index, cpu)| {
-            let is_second = cpus[..index].iter().any(|other| other.siblings == cpu.siblings);
-            ((is_second, usize::MAX - cpus_per_cache[cpu.cache.as_str()], &cpu.cache, cpu.number), cpu)
-        })
-        .collect();
-    wanted.sort_by_key(|(order, _)| *order);
-    let mut chosen: Vec<&Cpu> = wanted.into_iter().map(|(_, cpu)| cpu).take(count).collect();
+    // Second SMT siblings come last. Otherwise the CPUs of the cache with the most CPUs come first.
+    let mut ranked: Vec<_> = cpus.iter().enumerate().collect();
+    ranked.sort_by_cached_key(|&(index, cpu)| {
+        let is_second = cpus[..index].iter().any(|other| other.siblings == cpu.siblings);
+        (is_second, Reverse(cpus_per_cache[cpu.cache.as_str()]), &cpu.cache, cpu.number)
+    });
+    let mut chosen: Vec<&Cpu> = ranked.into_iter().map(|(_, cpu)| cpu).take(count).collect();
     let has_sibling = |cpu: &Cpu| chosen.iter().filter(|other| other.siblings == cpu.siblings).count() > 1;
     let pipeline = chosen.iter().max_by_key(|cpu| (!has_sibling(cpu), cpu.number)).map(|cpu| cpu.number);
     chosen.sort_by_key(|cpu| (Some(cpu.number) == pipeline, cpu.number));

@@ -9,7 +9,6 @@ use std::{fmt, sync::Mutex};
 use zkfast_tree::{Reader, SnapshotWriter};
 use zkfast_wire::Zxid;
 
-/// The kind of handle that is requested.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadHandleKind {
     /// Reads individual nodes at the newest state.
@@ -42,14 +41,14 @@ pub enum ReadHandle {
 /// The request, and the slot for its answer.
 pub struct ReadHandleRequest {
     wanted: ReadHandleKind,
-    lent: Mutex<Option<ReadHandle>>,
+    answer: Mutex<Option<ReadHandle>>,
     wake: Box<dyn Fn() + Send + Sync>,
 }
 
 impl ReadHandleRequest {
     /// A request; `wake` is called when it is answered.
     pub fn new(wanted: ReadHandleKind, wake: Box<dyn Fn() + Send + Sync>) -> Self {
-        Self { wanted, lent: Mutex::default(), wake }
+        Self { wanted, answer: Mutex::default(), wake }
     }
 
     pub fn wanted(&self) -> ReadHandleKind {
@@ -58,13 +57,13 @@ impl ReadHandleRequest {
 
     /// Stores the answer, and wakes the requester. `None` means that this server has no state to show.
     pub fn lend(&self, handle: Option<ReadHandle>) {
-        *locked(&self.lent) = handle;
+        *locked(&self.answer) = handle;
         (self.wake)();
     }
 
     /// Removes and returns the answer.
     pub fn take(&self) -> Option<ReadHandle> {
-        locked(&self.lent).take()
+        locked(&self.answer).take()
     }
 }
 

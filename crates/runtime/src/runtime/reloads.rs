@@ -14,7 +14,7 @@ use zkfast_config::Config;
 #[derive(Clone, Debug, Default)]
 pub struct Reloads {
     newest: Arc<NewestConfig>,
-    seen: u64,
+    seen_version: u64,
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ impl Reloads {
 
     /// Called by the pipeline when it has applied the configuration from its last `take`.
     pub fn confirm(&self) {
-        *locked(&self.newest.confirmed) = self.seen;
+        *locked(&self.newest.confirmed) = self.seen_version;
         self.newest.confirmation.notify_all();
     }
 
@@ -51,7 +51,7 @@ impl Reloads {
     #[inline]
     pub fn take(&mut self) -> Option<Arc<Config>> {
         let version = self.newest.version.load(Ordering::Acquire);
-        if std::mem::replace(&mut self.seen, version) == version {
+        if std::mem::replace(&mut self.seen_version, version) == version {
             return None;
         }
         self.last()

@@ -56,7 +56,6 @@ pub struct ScannedSession {
     pub connection: Option<ScannedConnection>,
 }
 
-/// The connection of a [`ScannedSession`].
 #[derive(Debug)]
 pub struct ScannedConnection {
     pub id: ConnectionId,
@@ -95,7 +94,6 @@ impl EndedConnections {
     }
 }
 
-/// One piece of a listing.
 #[derive(Debug)]
 pub struct ScanPiece {
     number: usize,

@@ -70,6 +70,7 @@ impl StageTimes {
         let written = ring.written.load(Relaxed);
         let slot = pack(through, now_ms);
         let last = &ring.slots[written.wrapping_sub(1) % SLOTS];
+        // Within the same millisecond and epoch, the last slot is overwritten.
         if written > 0 && last.load(Relaxed) >> TIME_SHIFT == slot >> TIME_SHIFT {
             return last.store(slot, Relaxed);
         }

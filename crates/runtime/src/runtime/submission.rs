@@ -10,7 +10,6 @@ use std::sync::Arc;
 use zkfast_tree::Draft;
 use zkfast_wire::{Id, OpCode, SessionId};
 
-/// From a client core to the pipeline.
 #[derive(Debug)]
 pub enum Submission {
     /// Create a session with this negotiated timeout (C8). Answered by a `Step` with
@@ -45,11 +44,10 @@ pub enum Submission {
     /// The core has closed its clients' connections, in response to `Delivery::StopServing`. Later
     /// submissions are for requests received after that.
     StopAck,
-    /// Like `Quiet`, from a core that was evicted (`Delivery::StartOver`): it needs another reader.
+    /// Like `StopAck`, from a core that was evicted (`Delivery::StartOver`): it needs another reader.
     StartedOver,
 }
 
-/// A request that becomes a transaction.
 #[derive(Clone, Debug)]
 pub struct Write {
     pub reply_to: ReplyAddress,
