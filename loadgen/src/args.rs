@@ -59,8 +59,27 @@ fn hide_options_of_one_run(option: clap::Arg) -> clap::Arg {
 /// `loadgen find-max`.
 #[derive(Debug, Args)]
 pub struct SearchArgs {
+    /// The median response time must not be above this
+    #[arg(long, value_name = "TIME", value_parser = duration, group = "objective", help_heading = "Objective")]
+    pub p50: Option<Duration>,
+    /// The 99th percentile must not be above this, such as 5ms
+    #[arg(long, value_name = "TIME", value_parser = duration, group = "objective", help_heading = "Objective")]
+    pub p99: Option<Duration>,
+    /// The 99.9th percentile must not be above this
+    #[arg(long, value_name = "TIME", value_parser = duration, group = "objective", help_heading = "Objective")]
+    pub p999: Option<Duration>,
+    /// First rate tried
+    #[arg(long, default_value = "1k/s", value_name = "RATE", value_parser = rate, help_heading = "Objective")]
+    pub from: f64,
+    /// Never try more than this
+    #[arg(long, default_value = "10M/s", value_name = "RATE", value_parser = rate, help_heading = "Objective")]
+    pub most: f64,
+    /// Stop when the answer is known to this many percent
+    #[arg(long, default_value_t = 5.0, value_name = "PERCENT", help_heading = "Objective")]
+    pub(crate) precision: f64,
+    /// What to load; rates are taken as proportions. Without one: setData.
     #[command(flatten)]
-    pub(crate) search: FindMaxArgs,
+    pub run: RunArgs,
     /// Replay this data directory or backup at each rate
     #[arg(long, value_name = "SOURCE", help_heading = "Replay", conflicts_with_all = [
         "writes", "reads", "rate", "mix", "poisson", "closed", "in_flight", "value", "znodes", "keys", "depth",
@@ -68,7 +87,7 @@ pub struct SearchArgs {
     ])]
     pub(crate) replay: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) part: SourceArgs,
+    pub(crate) source: SourceArgs,
 }
 
 #[derive(Debug, Args)]
@@ -91,7 +110,7 @@ pub struct ReplayArgs {
     #[arg(long, default_value = "127.0.0.1:2181", value_name = "HOSTS")]
     hosts: String,
     #[command(flatten)]
-    pub(crate) part: SourceArgs,
+    pub(crate) source: SourceArgs,
     /// A multiple of the recorded pace, such as 40; or max, as fast as the order of the writes allows
     #[arg(long, default_value = "1", value_name = "FACTOR", value_parser = speed, help_heading = "Replay")]
     pub(crate) speed: Speed,
@@ -157,31 +176,6 @@ impl ReplayArgs {
             ..Invocation::parse_from(["loadgen"]).run
         }
     }
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct FindMaxArgs {
-    /// The median response time must not be above this
-    #[arg(long, value_name = "TIME", value_parser = duration, group = "objective", help_heading = "Objective")]
-    pub p50: Option<Duration>,
-    /// The 99th percentile must not be above this, such as 5ms
-    #[arg(long, value_name = "TIME", value_parser = duration, group = "objective", help_heading = "Objective")]
-    pub p99: Option<Duration>,
-    /// The 99.9th percentile must not be above this
-    #[arg(long, value_name = "TIME", value_parser = duration, group = "objective", help_heading = "Objective")]
-    pub p999: Option<Duration>,
-    /// First rate tried
-    #[arg(long, default_value = "1k/s", value_name = "RATE", value_parser = rate, help_heading = "Objective")]
-    pub from: f64,
-    /// Never try more than this
-    #[arg(long, default_value = "10M/s", value_name = "RATE", value_parser = rate, help_heading = "Objective")]
-    pub most: f64,
-    /// Stop when the answer is known to this many percent
-    #[arg(long, default_value_t = 5.0, value_name = "PERCENT", help_heading = "Objective")]
-    pub(crate) precision: f64,
-    /// What to load; rates are taken as proportions. Without one: setData.
-    #[command(flatten)]
-    pub run: RunArgs,
 }
 
 /// `loadgen scenario`.

@@ -68,11 +68,11 @@ fn check_outputs<'a>(paths: impl IntoIterator<Item = &'a Option<PathBuf>>) -> an
 fn run_once(arguments: &RunArgs) -> anyhow::Result<bool> {
     let settings = arguments.settings()?;
     check_outputs([&arguments.json, &arguments.html, &arguments.hlog])?;
-    compare::check_alone(&arguments.fail_if, !arguments.pid.is_empty())?;
+    compare::ensure_budgets_fit_one_run(&arguments.fail_if, !arguments.pid.is_empty())?;
     let seconds = (settings.phases.warmup + settings.phases.duration).div_ceil(SECOND);
     let mut live = Live::new(arguments.quiet, seconds);
     let outcome = run::run(&settings, stop_on_signals()?, &mut live)?;
-    live.finish();
+    live.clear_bar();
     conclude(arguments, &outcome, &Report::new(&settings, &outcome))
 }
 
@@ -80,24 +80,24 @@ fn replay(arguments: &ReplayArgs) -> anyhow::Result<bool> {
     let (run, speed, stop) = (arguments.run(), arguments.speed.0, stop_on_signals()?);
     let settings = run.replay_settings()?;
     check_outputs([&run.json, &run.html])?;
-    compare::check_alone(&run.fail_if, !run.pid.is_empty())?;
-    let recording = open_recording(&arguments.replay, &arguments.part, &settings, run.quiet, &stop)?;
+    compare::ensure_budgets_fit_one_run(&run.fail_if, !run.pid.is_empty())?;
+    let recording = open_recording(&arguments.replay, &arguments.source, &settings, run.quiet, &stop)?;
     let mut live = Live::new(run.quiet, speed.map_or(0, |speed| (recording.seconds() / speed).ceil() as u64));
     let (outcome, report) = recording.run(&settings, speed, &stop, &mut live)?;
-    live.finish();
+    live.clear_bar();
     // Every replayed write succeeded in the source, so any failure fails the replay.
     Ok(conclude(&run, &outcome, &report)? && report.total.failed == 0)
 }
 
 fn open_recording(
     path: &Path,
-    part: &SourceArgs,
+    source: &SourceArgs,
     settings: &run::Settings,
     quiet: bool,
     stop: &AtomicBool,
 ) -> anyhow::Result<Recording> {
-    let recording =
-        Recording::open(path, part.data_log_dir.as_deref(), part.busiest, stop, &mut Live::new(quiet, 0))?;
+    let mut live = Live::new(quiet, 0);
+    let recording = Recording::open(path, source.data_log_dir.as_deref(), source.busiest, stop, &mut live)?;
     recording.refuse_own_server(settings)?;
     Ok(recording)
 }
@@ -119,19 +119,19 @@ fn conclude(arguments: &RunArgs, outcome: &Outcome, report: &Report) -> anyhow::
     if !to_stdout {
         written.push(print(report.table().trim_end()));
     }
-    let failed = compare::exceeded_alone(report, &arguments.fail_if)?;
+    let failed = compare::exceeded_by_run(report, &arguments.fail_if)?;
     for budget in &failed {
         print_note(&format!("loadgen: over budget: {budget}"));
     }
-    if let Some(why) = report.failed() {
+    if let Some(why) = report.failure_reason() {
         print_note(&format!("loadgen: the run has failed: {why}"));
     }
     written.into_iter().collect::<anyhow::Result<()>>()?;
-    let has_passed = report.failed().is_none() && report.verified();
+    let has_passed = report.failure_reason().is_none() && report.verified();
     Ok(has_passed && failed.is_empty() && outcome.errors.is_empty())
 }
 
-fn find_max_rate(SearchArgs { search: mut arguments, replay, part }: SearchArgs) -> anyhow::Result<bool> {
+fn find_max_rate(mut arguments: SearchArgs) -> anyhow::Result<bool> {
     ensure!(!arguments.run.closed, "find-max looks for a rate; a closed loop has none");
     let (quantile, limit) = match (arguments.p50, arguments.p99, arguments.p999) {
         (Some(limit), _, _) => (0.5, limit),
@@ -143,7 +143,7 @@ fn find_max_rate(SearchArgs { search: mut arguments, replay, part }: SearchArgs)
         "--precision lies between 0.1 and 100 (percent), such as --precision 5"
     );
     ensure!(arguments.from <= arguments.most, "--from is not above --most, the highest rate that is tried");
-    let run = &mut arguments.run;
+    let (run, replay, source) = (&mut arguments.run, arguments.replay, arguments.source);
     match (run.rate, &run.mix, run.writes, run.reads) {
         _ if replay.is_some() => {}
         (None, None, None, None) => run.writes = Some(1.0),
@@ -167,8 +167,9 @@ fn find_max_rate(SearchArgs { search: mut arguments, replay, part }: SearchArgs)
         Search { from: arguments.from, most: arguments.most, precision: arguments.precision / 100.0 };
     let mut live = Live::new(arguments.run.quiet, 0);
     let stop = stop_on_signals()?;
-    let recording =
-        replay.map(|path| open_recording(&path, &part, &settings, arguments.run.quiet, &stop)).transpose()?;
+    let recording = replay
+        .map(|path| open_recording(&path, &source, &settings, arguments.run.quiet, &stop))
+        .transpose()?;
     let steps = match &recording {
         None => find_max::bisect(objective, search, 0.0, &stop, &mut live, |rate, watcher| {
             find_max::try_rate(&settings, objective, rate, &stop, watcher)
@@ -179,7 +180,7 @@ fn find_max_rate(SearchArgs { search: mut arguments, replay, part }: SearchArgs)
             let search = Search { from: search.from.max(least), ..search };
             find_max::bisect(objective, search, least, &stop, &mut live, |rate, watcher| {
                 let (outcome, report) = recording.run(&settings, Some(rate / least), &stop, watcher)?;
-                Ok(judge_replay(recording, find_max::judge(objective, rate, &outcome, report)))
+                Ok(judge_replay(recording, find_max::judge_step(objective, rate, &outcome, report)))
             })?
         }
     };
@@ -201,7 +202,7 @@ fn find_max_rate(SearchArgs { search: mut arguments, replay, part }: SearchArgs)
     }
     let printed = print(text.trim_end());
     if !keeps_nodes {
-        run::remove(&settings)?;
+        run::remove_znodes(&settings)?;
     }
     printed?;
     Ok(highest_held.is_some() && find_max::bounded_by_generator(&steps).is_none())
@@ -242,7 +243,7 @@ fn run_scenario(arguments: &ScenarioArgs) -> anyhow::Result<bool> {
 fn compare_runs(arguments: &CompareArgs) -> anyhow::Result<bool> {
     let (before, after) = compare::read_both(&arguments.before, &arguments.after)?;
     let lines = compare::compare(&before, &after)?;
-    print(compare::show(&lines, (before.len(), after.len())).trim_end())?;
+    print(compare::table(&lines, (before.len(), after.len())).trim_end())?;
     for difference in compare::load_differences(&before, &after) {
         print(&format!("note: the loads differ in {difference}"))?;
     }
@@ -253,8 +254,8 @@ fn compare_runs(arguments: &CompareArgs) -> anyhow::Result<bool> {
     if !failed_runs.is_empty() && !arguments.fail_if.is_empty() {
         return Ok(false);
     }
-    compare::check_runs((before.len(), after.len()), &arguments.fail_if, arguments.by_blocks)?;
-    compare::check_power(&lines, &arguments.fail_if)?;
+    compare::ensure_enough_runs((before.len(), after.len()), &arguments.fail_if, arguments.by_blocks)?;
+    compare::ensure_enough_samples(&lines, &arguments.fail_if)?;
     let failed = compare::exceeded(&lines, &arguments.fail_if);
     for budget in &failed {
         print_note(&format!("loadgen: over budget: {budget}"));

@@ -6,7 +6,7 @@ use crate::{
         clock::{Nanos, SECOND},
         timeline::Second,
     },
-    output::report::{RECORDED, Report},
+    output::report::Report,
     run::{self, Settings, Watcher},
     units::{show_count, show_nanos, three_digits},
     workload::mix::Pace,
@@ -26,7 +26,6 @@ pub(crate) struct Objective {
     pub(crate) limit: Nanos,
 }
 
-/// The bounds of the search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Search {
     /// First rate tried, operations a second.
@@ -37,10 +36,8 @@ pub(crate) struct Search {
     pub(crate) precision: f64,
 }
 
-/// The most steps of a search.
-const RUNS_LIMIT: usize = 40;
+const STEPS_MAX: usize = 40;
 
-/// The result of a step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// The objective held, and all that was due was answered without a failure.
@@ -88,7 +85,7 @@ pub(crate) fn bisect(
     let (mut highest_held, mut lowest_missed): (f64, Option<f64>) = (0.0, None);
     let mut rate = search.from.min(search.most);
     let mut repeated = None;
-    while steps.len() < RUNS_LIMIT && !stop.load(Ordering::Relaxed) {
+    while steps.len() < STEPS_MAX && !stop.load(Ordering::Relaxed) {
         let step = try_rate(rate, &mut SecondsOnly(watcher))?;
         let must_repeat = step.verdict == Verdict::GeneratorLimits && repeated != Some(rate);
         watcher.step(&format!(
@@ -159,11 +156,10 @@ pub(crate) fn try_rate(
     }
     settings.phases.duration = step_duration(settings.phases.duration, objective.quantile, rate);
     let outcome = run::run(&settings, stop.clone(), watcher)?;
-    Ok(judge(objective, rate, &outcome, Report::new(&settings, &outcome)))
+    Ok(judge_step(objective, rate, &outcome, Report::new(&settings, &outcome)))
 }
 
-/// Turns a finished run into a step.
-pub(crate) fn judge(objective: Objective, rate: f64, outcome: &run::Outcome, report: Report) -> Step {
+pub(crate) fn judge_step(objective: Objective, rate: f64, outcome: &run::Outcome, report: Report) -> Step {
     let at_quantile = outcome.measured.response_at(objective.quantile);
     Step { rate, at_quantile, verdict: verdict(&report, at_quantile, objective.limit), report }
 }
@@ -239,11 +235,11 @@ pub(crate) fn show(steps: &[Step], objective: Objective) -> String {
             three_digits(step.rate),
             show_count(step.report.total.succeeded),
             show_count(needed),
-            if step.report.load.keys == RECORDED { "Replay a longer period" } else { "Measure longer (-d)" }
+            if step.report.load.is_replay() { "Replay a longer period" } else { "Measure longer (-d)" }
         );
     }
     let above = &steps[knee.map_or(0, |at| at + 1)..];
-    let failed = |step: &&Step| step.report.load.keys == RECORDED && step.report.total.failed > 0;
+    let failed = |step: &&Step| step.report.load.is_replay() && step.report.total.failed > 0;
     if let Some(step) = above.iter().find(failed) {
         let remarks = step.report.remarks.join(" ");
         let _ = writeln!(out, "note: at {}/s writes failed. {remarks}", show_count(step.rate as u64));

@@ -28,7 +28,7 @@ use crate::{
         claim::Claim,
         layout,
         operation::{literal, put_read},
-        traffic::Shared,
+        traffic::SharedByCores,
         verify::Findings,
     },
 };
@@ -52,10 +52,8 @@ use zkfast_wire::{OpCode, Stat, jute::Decoder};
 
 /// Batches of cues that the script may be ahead of the sender.
 const BATCHES_LIMIT: usize = 16;
-/// Time between two lines of progress.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
-/// Examples of each kind of violation.
-const EXAMPLES_LIMIT: usize = 3;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+const EXAMPLES_PER_KIND_MAX: usize = 3;
 
 /// A source, and the part of it that is replayed.
 pub struct Recording {
@@ -78,7 +76,7 @@ impl<'a> Progress<'a> {
     }
 
     fn show(&mut self, what: &str) {
-        if self.shown.elapsed() >= PROGRESS_EVERY {
+        if self.shown.elapsed() >= PROGRESS_INTERVAL {
             self.shown = Instant::now();
             self.watcher.step(&format!("{what}: {} %", self.signals.percent.load(Ordering::Relaxed)));
         }
@@ -162,7 +160,7 @@ impl Recording {
         process::raise_open_files_limit();
         process::usage_of_all(&settings.pids)?;
         let mut client = run::connect_any(&settings.hosts, settings.timeout_ms)?;
-        layout::own(&mut client, &settings.plan.root)?;
+        layout::ensure_root(&mut client, &settings.plan.root)?;
         watcher.step("laying out the nodes");
         client.delete_tree(&replay_root(settings))?;
         client.close();
@@ -171,7 +169,7 @@ impl Recording {
         if !settings.keep {
             watcher.step("deleting the nodes");
             let root = &settings.plan.root;
-            cleanup_error = run::remove(settings)
+            cleanup_error = run::remove_znodes(settings)
                 .err()
                 .map(|error| format!("The nodes under {root} are left on the server: {error:#}."));
         }
@@ -192,7 +190,7 @@ impl Recording {
         progress: &mut Progress<'_>,
     ) -> anyhow::Result<(Outcome, ScriptFacts)> {
         let (hosts, connections) = (&settings.hosts, settings.plan.connections);
-        let (shared, signals) = (Arc::new(Shared::new(1, stop.clone())), progress.signals.clone());
+        let (shared, signals) = (Arc::new(SharedByCores::new(1, stop.clone())), progress.signals.clone());
         let (clock, server_before) = (Clock::start(), ServerFacts::query(hosts));
         let ((cues, batches), (intervals, received)) =
             (sync_channel(BATCHES_LIMIT), sync_channel(run::INTERVALS_LIMIT));
@@ -230,7 +228,7 @@ impl Recording {
             let mut outcome =
                 Outcome { server_before, server_after: ServerFacts::query(hosts), ..Outcome::default() };
             // The script of an incomplete replay may be blocked on its channel until the sender ends.
-            signals.may_leave.store(!is_complete, Ordering::Release);
+            signals.may_close_sessions.store(!is_complete, Ordering::Release);
             let written = script.join().map_err(|_| anyhow!("the reader of the source panicked")).flatten();
             if let (Ok((outline, _)), true) = (&written, is_complete && settings.plan.verify) {
                 progress.step("reading back the nodes");
@@ -239,7 +237,7 @@ impl Recording {
                     Err(error) => outcome.errors.push(format!("The nodes cannot be read back: {error:#}.")),
                 }
             }
-            signals.may_leave.store(true, Ordering::Release);
+            signals.may_close_sessions.store(true, Ordering::Release);
             outcome.measured = sender.join().map_err(|_| anyhow!("the sender panicked"))??;
             shared.ensure_no_failure()?;
             // The sender's connections are closed now, so they do not count against maxClientCnxns.
@@ -314,7 +312,7 @@ fn read_back(client: &mut Client, replay_root: &str, outline: &Outline) -> anyho
             if found != Some(expected) {
                 let (count, examples) = findings.violations.entry("a znode differs from the source".into()).or_default();
                 *count += 1;
-                if examples.len() < EXAMPLES_LIMIT {
+                if examples.len() < EXAMPLES_PER_KIND_MAX {
                     let found = found.map_or("no znode".to_owned(), |found| format!("{found:?}"));
                     examples.push(format!(
                         "{path:?}: expected (length, version, children, ephemeral) {expected:?}, found {found}"

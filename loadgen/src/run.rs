@@ -7,7 +7,7 @@ use crate::{
         clock::{Clock, MILLISECOND, Nanos, SECOND},
         facts::ServerFacts,
         process::{self, Usage},
-        record::{Interval, Measured, Recorder, histogram},
+        record::{CoreSecond, Measured, Recorder, empty_second},
         timeline::{self, Timeline},
     },
     workload::{
@@ -15,7 +15,7 @@ use crate::{
         layout,
         mix::{Mix, Pace, Plan},
         operation::{Operation, literal, put_path},
-        traffic::{Phases, Shared, Traffic},
+        traffic::{Phases, SharedByCores, Traffic},
         verify::Findings,
     },
 };
@@ -38,8 +38,7 @@ pub(crate) const INTERVALS_LIMIT: usize = 64;
 /// Before it creates so many znodes, which takes long, a run checks that the servers accept all its sessions.
 const LARGE_TREE: u64 = 100_000;
 
-/// The default of the servers' `maxClientCnxns`.
-const DEFAULT_CONNECTIONS_MAX: usize = 60;
+const DEFAULT_MAX_CLIENT_CNXNS: usize = 60;
 
 /// The settings of a run.
 #[derive(Clone, Debug)]
@@ -122,9 +121,9 @@ pub fn run(settings: &Settings, stop: Arc<AtomicBool>, watcher: &mut dyn Watcher
     process::raise_open_files_limit();
     process::usage_of_all(&settings.pids)?;
     let mut client = connect_any(&settings.hosts, settings.timeout_ms)?;
-    layout::own(&mut client, &settings.plan.root)?;
+    layout::ensure_root(&mut client, &settings.plan.root)?;
     lay_out_and_run(client, settings, stop, watcher).map_err(|error| {
-        match settings.keep || remove(settings).is_ok() {
+        match settings.keep || remove_znodes(settings).is_ok() {
             true => error,
             false => anyhow!("{error:#}\nThe nodes under {} are left on the server.", settings.plan.root),
         }
@@ -137,7 +136,7 @@ fn lay_out_and_run(
     stop: Arc<AtomicBool>,
     watcher: &mut dyn Watcher,
 ) -> anyhow::Result<Outcome> {
-    if settings.plan.keys.count >= LARGE_TREE && settings.plan.connections > DEFAULT_CONNECTIONS_MAX {
+    if settings.plan.keys.count >= LARGE_TREE && settings.plan.connections > DEFAULT_MAX_CLIENT_CNXNS {
         client.close();
         watcher.step("checking that the servers accept all sessions");
         run_laid_out(&trial(settings), stop.clone(), &mut Unwatched)?;
@@ -173,7 +172,7 @@ pub fn run_laid_out(
     let server_before = ServerFacts::query(&settings.hosts);
 
     let clock = Clock::start();
-    let shared = Arc::new(Shared::new(settings.cores, stop.clone()));
+    let shared = Arc::new(SharedByCores::new(settings.cores, stop.clone()));
     let (intervals, received) = sync_channel(INTERVALS_LIMIT);
     let mut threads = Vec::new();
     for core in 0..settings.cores {
@@ -207,7 +206,8 @@ pub fn run_laid_out(
     outcome.server_after = ServerFacts::query(&settings.hosts);
     outcome.without_server = shared.presence.outage_time(outcome.measured.window);
     // The links may still be reconnecting, so try one more connection.
-    outcome.server_gone = shared.presence.is_none_up() && settings.in_session(|_| Ok(())).is_err();
+    outcome.server_gone =
+        shared.presence.has_lost_all_connections() && settings.in_session(|_| Ok(())).is_err();
     if let Some(witness) = witness {
         watcher.step("reading back what was acknowledged");
         let read_back = |client: &mut Client| {
@@ -223,7 +223,7 @@ pub fn run_laid_out(
     }
     if !settings.keep {
         watcher.step("deleting the nodes");
-        if let Err(error) = remove(settings) {
+        if let Err(error) = remove_znodes(settings) {
             outcome.errors.push(format!("The nodes of the load are left on the server: {error:#}."));
         }
     }
@@ -236,9 +236,8 @@ pub(crate) fn reduce_timer_slack() {
     let _ = rustix::thread::set_current_timer_slack(Some(1_000.try_into().expect("not zero")));
 }
 
-/// Deletes the run's root with all its znodes.
-pub(crate) fn remove(settings: &Settings) -> anyhow::Result<()> {
-    settings.in_session(|client| layout::remove(client, &settings.plan.root))
+pub(crate) fn remove_znodes(settings: &Settings) -> anyhow::Result<()> {
+    settings.in_session(|client| layout::remove_root(client, &settings.plan.root))
 }
 
 /// Syncs every server, so that no read of the load misses a znode that was created through another server.
@@ -270,7 +269,7 @@ pub fn connect_any(hosts: &Hosts, timeout_ms: i32) -> anyhow::Result<Client> {
 fn engine(
     settings: &Settings,
     clock: Clock,
-    shared: Arc<Shared>,
+    shared: Arc<SharedByCores>,
     core: usize,
     recorder: Recorder,
 ) -> anyhow::Result<Engine<Traffic>> {
@@ -278,9 +277,9 @@ fn engine(
     let numbers = (core..plan.connections).step_by(settings.cores);
     let regular = numbers.len();
     // A mix that opens and closes sessions gets a second link for each regular one.
-    let churn = if plan.pace.has(Operation::Session) { regular } else { 0 };
-    let churn_numbers = (plan.connections + core..).step_by(settings.cores).take(churn);
-    let mut links = Link::numbered(numbers.chain(churn_numbers));
+    let session_links = if plan.pace.has(Operation::Session) { regular } else { 0 };
+    let session_numbers = (plan.connections + core..).step_by(settings.cores).take(session_links);
+    let mut links = Link::numbered(numbers.chain(session_numbers));
     if core == 0
         && let Some(first) = links.first_mut()
     {
@@ -294,15 +293,15 @@ fn engine(
 pub(crate) fn collect(
     settings: &Settings,
     clock: Clock,
-    shared: &Shared,
-    received: &Receiver<Interval>,
+    shared: &SharedByCores,
+    received: &Receiver<CoreSecond>,
     watcher: &mut dyn Watcher,
 ) -> anyhow::Result<(Timeline, Spent)> {
     // The measured part begins with a whole second, so the warm-up's first second may be short.
     let first_counted = settings.phases.warmup.div_ceil(SECOND);
     let end = first_counted + settings.phases.duration.div_ceil(SECOND);
     let mut timeline = Timeline::new(first_counted);
-    let mut open: BTreeMap<u64, timeline::Second> = BTreeMap::new();
+    let mut incomplete: BTreeMap<u64, timeline::Second> = BTreeMap::new();
     // The next second that each core will send. A second is complete when all cores are past it.
     let mut next_of_core = vec![0; settings.cores];
     let mut started: Option<Clocks> = None;
@@ -311,7 +310,7 @@ pub(crate) fn collect(
     let mut before = None;
     let read_clocks = || Clocks {
         wall: clock.now(),
-        client_cpu: process::own_cpu(),
+        client_cpu: process::own_cpu_time(),
         server: process::usage_of_all(&settings.pids).ok().flatten(),
     };
     loop {
@@ -327,26 +326,20 @@ pub(crate) fn collect(
         if let (Some(start), None) = (&started, &spent)
             && (now >= until || shared.stop.load(Ordering::Relaxed))
         {
-            spent = Some(between(start, &read_clocks()));
+            spent = Some(spent_between(start, &read_clocks()));
         }
         let next = if started.is_none() { from } else { until };
         let wait = next.saturating_sub(now).clamp(MILLISECOND, SECOND / 20);
         match received.recv_timeout(Duration::from_nanos(wait)) {
-            Ok(interval) => {
-                let warmup = interval.index < first_counted;
-                let second = open.entry(interval.index).or_insert_with(|| timeline::Second {
-                    index: interval.index,
-                    response: histogram(),
-                    failed: 0,
-                    in_flight: 0,
-                    warmup,
-                });
-                second.response.add(&interval.response).expect("equal bounds");
-                second.failed += interval.failed;
-                second.in_flight += interval.in_flight;
-                next_of_core[interval.core] = interval.index + 1;
+            Ok((core, part)) => {
+                let second = incomplete.entry(part.index).or_insert_with(|| empty_second(part.index));
+                second.warmup = part.index < first_counted;
+                second.response.add(&part.response).expect("equal bounds");
+                second.failed += part.failed;
+                second.in_flight += part.in_flight;
+                next_of_core[core] = part.index + 1;
                 let complete = next_of_core.iter().copied().min().unwrap_or(0);
-                while let Some(entry) = open.first_entry().filter(|entry| *entry.key() < complete) {
+                while let Some(entry) = incomplete.first_entry().filter(|entry| *entry.key() < complete) {
                     let second = entry.remove();
                     // The last replies arrive just after the end, and would look like a second in which the rate collapsed.
                     if second.index < end || second.in_flight > 0 || second.failed > 0 {
@@ -359,11 +352,12 @@ pub(crate) fn collect(
             Err(RecvTimeoutError::Disconnected) => break,
         }
     }
-    for second in open.into_values() {
+    for second in incomplete.into_values() {
         timeline.push(&second)?;
     }
     // The cores may have finished before this thread read the clocks at the end.
-    let spent = spent.or_else(|| started.or(before).as_ref().map(|start| between(start, &read_clocks())));
+    let spent =
+        spent.or_else(|| started.or(before).as_ref().map(|start| spent_between(start, &read_clocks())));
     Ok((timeline, spent.unwrap_or_default()))
 }
 
@@ -373,7 +367,7 @@ struct Clocks {
     server: Option<Usage>,
 }
 
-fn between(start: &Clocks, end: &Clocks) -> Spent {
+fn spent_between(start: &Clocks, end: &Clocks) -> Spent {
     Spent {
         client_cpu: end.client_cpu - start.client_cpu,
         server_cpu: start.server.zip(end.server).map(|(start, end)| end.cpu.saturating_sub(start.cpu)),

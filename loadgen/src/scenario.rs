@@ -272,7 +272,7 @@ pub fn run(
             let line = &line.replace(&format!("-c {} ", scenario.sessions), &format!("-c {sessions} "));
             let line = &arguments.znodes.map_or(line.clone(), |count| with_znodes(line, count));
             watcher.step(&format!("{label}: loadgen {line}"));
-            outcome.run(label, plain_run(line, arguments, stop, watcher)?);
+            outcome.add_run(label, plain_run(line, arguments, stop, watcher)?);
         }
         outcome.interrupted = stop.load(Ordering::Relaxed);
         return Ok(outcome);
@@ -282,8 +282,8 @@ pub fn run(
     }
     let root = format!("{}/loadgen-{}", hosts.chroot, scenario.name);
     let mut client = run::connect_any(&hosts, SESSION_TIMEOUT_MS)?;
-    layout::remove(&mut client, &root)?;
-    layout::own(&mut client, &root)?;
+    layout::remove_root(&mut client, &root)?;
+    layout::ensure_root(&mut client, &root)?;
     let nodes = format!("{root}/nodes");
     client.ensure_node(&nodes)?;
     let scenario_run =
@@ -296,14 +296,11 @@ pub fn run(
         Kind::Runs(_) => Ok(()),
     };
     // Delete the znodes also if the scenario has failed or was interrupted.
-    let removed = run::connect_any(&scenario_run.hosts, SESSION_TIMEOUT_MS).and_then(|mut client| {
-        layout::remove(&mut client, &root)?;
-        client.close();
-        Ok(())
-    });
+    let removed = run::connect_any(&scenario_run.hosts, SESSION_TIMEOUT_MS)
+        .and_then(|mut client| layout::remove_root(&mut client, &root).map(|()| client.close()));
     done?;
     if let Err(error) = removed {
-        outcome.fail([format!("the nodes of the scenario are left on the server: {error:#}")]);
+        outcome.add_failures([format!("the nodes of the scenario are left on the server: {error:#}")]);
     }
     outcome.interrupted = stop.load(Ordering::Relaxed);
     Ok(outcome)

@@ -59,8 +59,7 @@ pub fn count(text: &str) -> Result<u64, String> {
     Ok(value as u64)
 }
 
-/// A random seed of 64 bits.
-pub fn seed(text: &str) -> Result<u64, String> {
+pub(crate) fn seed(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("`{text}` is not a seed; write a whole number from 0 to {}", u64::MAX))
 }
 

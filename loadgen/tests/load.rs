@@ -358,9 +358,9 @@ fn lost_connections_come_back() {
     assert!(report.total.succeeded > 4_000, "{}", report.total.succeeded);
     assert!(report.failures.iter().all(|failure| failure.name == "connection lost"), "{:?}", report.failures);
     assert!(report.losses.lost > 10, "also those with nothing in flight: {:?}", report.losses);
-    assert!(report.failed().is_none(), "it is there: {:?}", report.losses);
+    assert!(report.failure_reason().is_none(), "it is there: {:?}", report.losses);
     assert_eq!(
-        compare::exceeded_alone(&report, &[compare::budget("reconnects>0").unwrap()]).unwrap().len(),
+        compare::exceeded_by_run(&report, &[compare::budget("reconnects>0").unwrap()]).unwrap().len(),
         1
     );
 }

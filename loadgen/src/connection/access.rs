@@ -162,7 +162,6 @@ impl Access {
         }
     }
 
-    /// The byte stream of one connection of a load.
     pub(crate) fn transport(&self, socket: TcpStream) -> Result<Transport, rustls::Error> {
         Ok(Transport::new(socket, self.tls()?, self.tls.as_ref().is_some_and(|tls| tls.record_per_message)))
     }

@@ -8,7 +8,7 @@ use crate::{
 use anyhow::{anyhow, bail};
 use std::{collections::VecDeque, io, net::TcpStream, time::Duration};
 use zkfast_client::{ClientError, ConnectionError, PendingReply, SessionOptions, four_letter_command_over};
-use zkfast_wire::{ErrorCode, OpCode, RequestHeader, Stat, frame, handshake::ConnectResponse, jute::Decoder};
+use zkfast_wire::{ErrorCode, OpCode, RequestHeader, SessionId, Stat, frame, jute::Decoder};
 
 /// The default `jute.maxbuffer`: the largest request that a server accepts.
 pub(crate) const REQUEST_BYTES_USUAL: usize = 0xF_FFFF;
@@ -31,8 +31,7 @@ pub struct Client {
     session: zkfast_client::Client,
     name: String,
     largest_request_bytes: usize,
-    /// The session's id and timeout, from the handshake.
-    pub(crate) granted: ConnectResponse,
+    pub(crate) session_id: SessionId,
 }
 
 impl Client {
@@ -63,8 +62,13 @@ impl Client {
         });
         let is_secure = options.tls.is_some();
         let session = zkfast_client::Client::over(stream, name, options)
-            .map_err(|error| no_session(name, is_secure, error))?;
-        Ok(Self { granted: *session.granted(), session, name: name.clone(), largest_request_bytes: 0 })
+            .map_err(|error| explain_failed_handshake(name, is_secure, error))?;
+        Ok(Self {
+            session_id: session.granted().session,
+            session,
+            name: name.clone(),
+            largest_request_bytes: 0,
+        })
     }
 
     /// The newest zxid in the server's replies.
@@ -229,8 +233,7 @@ impl Client {
     }
 }
 
-/// An error that explains a failed handshake, with a hint.
-fn no_session(name: &str, is_secure: bool, error: ConnectionError) -> anyhow::Error {
+fn explain_failed_handshake(name: &str, is_secure: bool, error: ConnectionError) -> anyhow::Error {
     match error {
         ConnectionError::SessionExpired => anyhow!("{name} refused to open a session"),
         ConnectionError::AuthFailed(reason) => anyhow!("cannot log in to {name} with --jaas: {reason}"),
@@ -272,6 +275,7 @@ mod tests {
         thread,
     };
     use zkfast_wire::SessionId;
+    use zkfast_wire::handshake::ConnectResponse;
 
     /// Danger: the error is only `unexpected end of file`, without the server or the request.
     #[test]

@@ -22,8 +22,7 @@ use rustix::{
     net::{AddressFamily, SocketFlags, SocketType, ipproto, sockopt},
 };
 use std::{
-    borrow::Cow, collections::VecDeque, io::ErrorKind, ops::RangeTo, os::fd::OwnedFd, sync::Arc, thread,
-    time::Duration,
+    borrow::Cow, collections::VecDeque, io::ErrorKind, os::fd::OwnedFd, sync::Arc, thread, time::Duration,
 };
 use zkfast_wire::{
     SessionId, Xid, Zxid, frame, handshake::ConnectResponse, jute::Decoder, watch::WatcherEvent,
@@ -33,13 +32,12 @@ use zkfast_wire::{
 const FRAME_BYTES_LIMIT: usize = 256 << 20;
 /// First size of the read buffer; a quarter of a megabyte holds 3,000 replies of a set.
 const READ_BYTES: usize = 256 << 10;
-/// TCP handshakes under way at once on a core: below the accept backlog of 50 that a Java server has.
+/// The most handshakes at a time on a core: below the accept backlog of 50 that a Java server has.
 const CONNECTING_LIMIT: usize = 32;
 /// How often idle links are looked at for pings, timeouts and reconnects.
 const SCAN_EVERY: Nanos = 100 * MILLISECOND;
-/// Shortest and longest wait before another try at a lost connection.
-const RETRY_MIN: Nanos = 50 * MILLISECOND;
-const RETRY_MAX: Nanos = 2 * SECOND;
+const RECONNECT_PAUSE_MIN: Nanos = 50 * MILLISECOND;
+const RECONNECT_PAUSE_MAX: Nanos = 2 * SECOND;
 /// The most links whose new requests are collected before they are sent. Each further link would delay the
 /// first by about 1 us.
 const SENDS_TOGETHER: usize = 16;
@@ -110,6 +108,7 @@ pub trait Load {
 #[derive(Debug, Default)]
 pub struct Links {
     pub(crate) all: Vec<Link>,
+    /// The indexes of the links with requests that were added since their last flush.
     dirty: Vec<usize>,
     to_connect: VecDeque<usize>,
 }
@@ -132,9 +131,9 @@ impl Links {
         self.to_connect.push_back(index);
     }
 
-    /// Requests connections for the idle links in `range`.
-    pub(crate) fn connect_idle(&mut self, range: RangeTo<usize>) {
-        for index in 0..range.end {
+    /// Requests connections for the idle ones among the first `count` links.
+    pub(crate) fn connect_idle(&mut self, count: usize) {
+        for index in 0..count {
             if self.all[index].phase == Phase::Idle {
                 self.connect(index);
             }
@@ -152,17 +151,17 @@ impl Links {
         }
     }
 
-    /// Whether no session is up any more.
-    pub(crate) fn are_closed(&self) -> bool {
+    pub(crate) fn has_no_session(&self) -> bool {
         self.all.iter().all(|link| !link.is_ready())
     }
 
-    /// Drops a link's socket without closing its session, which the link can resume.
-    pub fn cut(&mut self, index: usize) {
-        let link = &mut self.all[index];
-        assert!(link.is_ready(), "only an established connection can be cut");
-        link.forget();
-        link.phase = Phase::Idle;
+    /// Drops all sockets without closing their sessions, which the links can resume.
+    pub(crate) fn cut_all(&mut self) {
+        for link in &mut self.all {
+            assert!(link.is_ready(), "only an established connection can be cut");
+            link.drop_connection();
+            link.phase = Phase::Idle;
+        }
     }
 }
 
@@ -194,8 +193,8 @@ pub struct Engine<L> {
     links: Links,
     load: L,
     buffer: Vec<u8>,
+    /// The links that are in a TCP or session handshake.
     connecting: usize,
-    /// TCP handshakes under way at once.
     pub(crate) connecting_limit: usize,
     next_scan: Nanos,
 }
@@ -254,7 +253,7 @@ impl<L: Load> Engine<L> {
                 let (flags, data) = (event.flags, event.data.u64());
                 let (generation, index) = ((data >> 32) as u32, (data & u64::from(u32::MAX)) as usize);
                 if self.links.all[index].generation == generation {
-                    self.serve(index, flags);
+                    self.handle_epoll_event(index, flags);
                 }
                 if self.links.dirty.len() >= SENDS_TOGETHER {
                     self.flush_dirty();
@@ -304,6 +303,7 @@ impl<L: Load> Engine<L> {
             return;
         }
         match link.flush() {
+            // Poll the socket for space exactly while there are unsent bytes.
             Ok(all_sent) if link.wants_writable == all_sent => {
                 link.wants_writable = !all_sent;
                 let mut flags = epoll::EventFlags::IN;
@@ -318,8 +318,7 @@ impl<L: Load> Engine<L> {
         }
     }
 
-    /// Handles an epoll event of one link.
-    fn serve(&mut self, index: usize, flags: epoll::EventFlags) {
+    fn handle_epoll_event(&mut self, index: usize, flags: epoll::EventFlags) {
         let link = &mut self.links.all[index];
         if link.phase == Phase::Connecting {
             let Some(stream) = &link.stream else { return };
@@ -352,7 +351,7 @@ impl<L: Load> Engine<L> {
         }
         match outcome {
             Err(why) => self.lose(index, &why),
-            Ok(()) if link.phase == Phase::Idle => link.forget(),
+            Ok(()) if link.phase == Phase::Idle => link.drop_connection(),
             // The load has queued new requests while it handled the replies.
             Ok(()) if link.dirty && !was_dirty => self.links.dirty.push(index),
             Ok(()) => {}
@@ -367,8 +366,8 @@ impl<L: Load> Engine<L> {
             self.connecting -= 1;
         }
         let was_ready = link.is_ready();
-        let wait = (RETRY_MIN << link.tries.min(8)).min(RETRY_MAX);
-        link.tries = link.tries.saturating_add(1);
+        let wait = (RECONNECT_PAUSE_MIN << link.failed_connects.min(8)).min(RECONNECT_PAUSE_MAX);
+        link.failed_connects = link.failed_connects.saturating_add(1);
         link.host += 1;
         link.phase = Phase::Waiting { until: now + wait };
         if *why == Loss::Expired {
@@ -376,7 +375,7 @@ impl<L: Load> Engine<L> {
         }
         link.in_flight.retain(|request| request.operation != Operation::Claim);
         self.load.lost(link, was_ready, why, now);
-        link.forget();
+        link.drop_connection();
     }
 
     /// Sends pings, detects silent servers, and starts the reconnects that are due.
@@ -435,7 +434,7 @@ fn take_frames<L: Load>(
                 }
                 link.login = None;
                 link.phase = Phase::Ready;
-                link.tries = 0;
+                link.failed_connects = 0;
                 link.make_claim(now);
                 load.ready(link, now);
             }
@@ -475,6 +474,7 @@ fn take_reply<L: Load>(link: &mut Link, load: &mut L, payload: &[u8], now: Nanos
         load.event(link, reply.zxid, &event, now);
         return Ok(());
     }
+    // A ping of the load is in `in_flight`, but one of `Link::keep_alive` is not.
     let keep_alive = reply.xid == Xid::PING && link.in_flight.front().is_none_or(|due| due.xid != Xid::PING);
     if !keep_alive {
         // The expected request stays in flight, so it counts as lost with the connection's other requests.

@@ -47,8 +47,7 @@ impl Hosts {
         Ok(self)
     }
 
-    /// Formats the connect string.
-    pub fn show(&self) -> String {
+    pub(crate) fn connect_string(&self) -> String {
         let names: Vec<&str> = self.list.iter().map(|host| host.name.as_str()).collect();
         format!("{}{}", names.join(","), self.chroot)
     }

@@ -28,7 +28,7 @@ pub struct InFlight {
     /// A number that the load chooses, such as the index of the znode.
     pub(crate) key: u64,
     /// A second number for the load, such as the stamp of the value written.
-    pub(crate) note: u64,
+    pub(crate) detail: u64,
     /// When the request was meant to be sent.
     pub(crate) intended: Nanos,
     /// When the request was written to the output buffer.
@@ -42,24 +42,23 @@ pub(crate) struct RequestSpec {
     pub(crate) op: OpCode,
     pub(crate) operation: Operation,
     pub(crate) key: u64,
-    pub(crate) note: u64,
+    pub(crate) detail: u64,
     pub(crate) intended: Nanos,
 }
 
 impl RequestSpec {
-    /// A request that needs no `key` and no `note`.
+    /// A request that needs no `key` and no `detail`.
     pub(crate) const fn new(op: OpCode, operation: Operation, intended: Nanos) -> Self {
-        Self { op, operation, key: 0, note: 0, intended }
+        Self { op, operation, key: 0, detail: 0, intended }
     }
 }
 
-/// The state of a link's connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Phase {
     /// Not connected, and no connection is requested.
     #[default]
     Idle,
-    /// TCP handshake under way.
+    /// The TCP handshake is in progress.
     Connecting,
     /// The TLS handshake, the ConnectRequest or the SASL login is in progress.
     Handshaking,
@@ -94,7 +93,7 @@ pub struct Link {
     /// Selects the current or the next server of the connect string, modulo their number.
     pub host: usize,
     /// Failed connection attempts since the last success.
-    pub tries: u32,
+    pub failed_connects: u32,
     /// Counts the link's sockets, so that a late epoll event of an older socket is ignored.
     pub generation: u32,
     /// When something was last sent, for pings.
@@ -139,8 +138,8 @@ impl Link {
         // The reply to a ping has the xid -2, whatever xid the request had (C20).
         let xid = if spec.op == OpCode::Ping { Xid::PING } else { Xid(self.last_xid) };
         self.frame(xid, spec.op, body);
-        let RequestSpec { operation, key, note, intended, .. } = spec;
-        self.in_flight.push_back(InFlight { operation, key, note, intended, sent: now, xid });
+        let RequestSpec { operation, key, detail, intended, .. } = spec;
+        self.in_flight.push_back(InFlight { operation, key, detail, intended, sent: now, xid });
         self.last_sent = now;
     }
 
@@ -186,7 +185,7 @@ impl Link {
 
     /// Switches to a new socket, and queues the ConnectRequest.
     pub(crate) fn open(&mut self, stream: Transport, timeout_ms: i32, now: Nanos) {
-        self.forget();
+        self.drop_connection();
         self.stream = Some(stream);
         self.phase = Phase::Connecting;
         self.generation = self.generation.wrapping_add(1);
@@ -205,7 +204,7 @@ impl Link {
     }
 
     /// Drops the socket, the buffered bytes and the requests in flight.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn drop_connection(&mut self) {
         self.stream = None;
         self.login = None;
         self.partial.clear();

@@ -50,8 +50,7 @@ impl Presence {
         }
     }
 
-    /// Whether all established connections are lost.
-    pub(crate) fn is_none_up(&self) -> bool {
+    pub(crate) fn has_lost_all_connections(&self) -> bool {
         self.state().outage_began.is_some()
     }
 
@@ -75,12 +74,12 @@ mod tests {
         presence.connected(2);
         presence.begin(window);
         presence.lost(80);
-        assert!(!presence.is_none_up() && presence.outage_time(window) == 0, "one is left");
+        assert!(!presence.has_lost_all_connections() && presence.outage_time(window) == 0, "one is left");
         presence.lost(90);
         presence.connected(120);
-        assert_eq!((presence.outage_time(window), presence.is_none_up()), (20, false));
+        assert_eq!((presence.outage_time(window), presence.has_lost_all_connections()), (20, false));
         presence.lost(170);
-        assert_eq!((presence.outage_time(window), presence.is_none_up()), (50, true));
+        assert_eq!((presence.outage_time(window), presence.has_lost_all_connections()), (50, true));
         assert_eq!(presence.outage_time(Window { from: 100, until: 180 }), 30, "the run was ended early");
     }
 }

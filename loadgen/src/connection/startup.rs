@@ -10,31 +10,28 @@ const TIMEOUT: Nanos = 120 * SECOND;
 /// The wait also ends if connections were refused, and no session has opened for this time.
 const STANDSTILL: Nanos = 5 * SECOND;
 
-/// Counts the sessions that are up before a load begins.
 #[derive(Debug, Default)]
 pub(crate) struct Startup {
-    ready: usize,
-    progress_at: Nanos,
+    open_sessions: usize,
+    last_opened_at: Nanos,
     refused: u64,
     last_loss: Option<Loss>,
 }
 
 impl Startup {
-    /// Sessions that are up.
-    pub(crate) fn ready(&self) -> usize {
-        self.ready
+    pub(crate) fn open_sessions(&self) -> usize {
+        self.open_sessions
     }
 
-    /// Counts a session that has opened.
     pub(crate) fn connected(&mut self, now: Nanos) {
-        self.ready += 1;
-        self.progress_at = now;
+        self.open_sessions += 1;
+        self.last_opened_at = now;
     }
 
     /// Counts a connection that has ended. `was_ready` is set if it had a session.
     pub(crate) fn lost(&mut self, was_ready: bool, why: &Loss) {
         if was_ready {
-            self.ready -= 1;
+            self.open_sessions -= 1;
         } else {
             self.refused += 1;
         }
@@ -43,8 +40,8 @@ impl Startup {
 
     /// The error message, if the run must stop waiting for `all` sessions.
     pub(crate) fn failure(&self, all: usize, now: Nanos) -> Option<String> {
-        let stands_still = self.refused > 0 && now.saturating_sub(self.progress_at) > STANDSTILL;
-        if self.ready == all || !(stands_still || now > TIMEOUT) {
+        let stands_still = self.refused > 0 && now.saturating_sub(self.last_opened_at) > STANDSTILL;
+        if self.open_sessions == all || !(stands_still || now > TIMEOUT) {
             return None;
         }
         let why = self.last_loss.as_ref().map_or("no answer".into(), Loss::description);
@@ -52,7 +49,7 @@ impl Startup {
             "only {} of {all} connections came up, {} tries ended early (the last one: {why}). A server closes \
              connections beyond its maxClientCnxns, which is 60 for each client address unless zoo.cfg says otherwise: \
              raise it there (0 is unlimited) or use fewer connections (-c). Otherwise see whether it still serves.",
-            self.ready, self.refused
+            self.open_sessions, self.refused
         ))
     }
 }

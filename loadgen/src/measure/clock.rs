@@ -20,8 +20,7 @@ impl Clock {
         Self { start: Instant::now() }
     }
 
-    /// Nanoseconds since the start.
-    pub fn now(&self) -> Nanos {
+    pub(crate) fn now(&self) -> Nanos {
         nanos(self.start.elapsed())
     }
 }

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, path::Path};
 use zkfast_procfs::{Fields, Mount};
 
-/// The generator's machine.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub(crate) struct Machine {
     /// Model of the first CPU.
@@ -33,9 +32,7 @@ impl Machine {
             memory_bytes: memory.bytes("MemTotal").unwrap_or(0),
             kernel: format!("{} {}", name.sysname().to_string_lossy(), name.release().to_string_lossy()),
             disk: disk().unwrap_or_default(),
-            unix_time: std::time::SystemTime::now()
-                .duration_since(std::time::UNIX_EPOCH)
-                .map_or(0, |since| since.as_secs()),
+            unix_time: std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs()),
         }
     }
 }

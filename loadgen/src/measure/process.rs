@@ -49,8 +49,7 @@ pub fn cpu_of_threads(pid: u32, name: &str) -> Nanos {
     named.map(|thread| thread.cpu_time().as_nanos() as Nanos).sum()
 }
 
-/// CPU time of this process so far, in nanoseconds.
-pub(crate) fn own_cpu() -> Nanos {
+pub(crate) fn own_cpu_time() -> Nanos {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec.cast_unsigned() * SECOND + time.tv_nsec.cast_unsigned()
 }
@@ -71,6 +70,6 @@ mod tests {
         let own = usage(std::process::id()).unwrap();
         assert!(own.resident_bytes > 0);
         assert!(usage(u32::MAX).is_err());
-        assert!(own_cpu() > 0);
+        assert!(own_cpu_time() > 0);
     }
 }

@@ -6,7 +6,10 @@
 //! the wait behind a stalled server (no coordinated omission).
 
 use crate::{
-    measure::clock::{Nanos, SECOND},
+    measure::{
+        clock::{Nanos, SECOND},
+        timeline::Second,
+    },
     workload::operation::Operation,
 };
 use hdrhistogram::Histogram;
@@ -14,15 +17,14 @@ use std::{collections::BTreeMap, sync::mpsc::SyncSender};
 
 /// Longest latency that is told apart from longer ones: one hour.
 const LATENCY_MAX: Nanos = 3600 * SECOND;
-/// Significant digits of a latency.
-const DIGITS: u8 = 3;
+const SIGNIFICANT_DIGITS: u8 = 3;
 
 /// The most error descriptions that are kept, for each core and for the whole run.
 const NOTES_LIMIT: usize = 5;
 
 /// An empty histogram of nanoseconds.
 pub fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LATENCY_MAX, DIGITS).expect("the bounds are constants")
+    Histogram::new_with_bounds(1, LATENCY_MAX, SIGNIFICANT_DIGITS).expect("the bounds are constants")
 }
 
 /// The measured part of a run.
@@ -35,12 +37,10 @@ pub struct Window {
 }
 
 impl Window {
-    /// Whether the time `at` is within the window.
-    pub fn holds(&self, at: Nanos) -> bool {
+    pub(crate) fn contains(&self, at: Nanos) -> bool {
         (self.from..self.until).contains(&at)
     }
 
-    /// Length in seconds.
     pub(crate) fn seconds(&self) -> f64 {
         (self.until - self.from) as f64 / SECOND as f64
     }
@@ -58,26 +58,31 @@ pub struct OperationRecord {
     /// The successes that count for the throughput. In an open loop, these are the replies that arrived
     /// within the window, whenever their requests were due: an overloaded server may spend the whole window
     /// on requests of the warm-up. In a closed loop, they are the requests that were sent within the window.
-    pub answered: u64,
+    pub counted_for_rate: u64,
     /// The successes that arrived within the window, also for requests of the warm-up. CPU time is divided by
     /// this.
-    pub(crate) handled: u64,
+    pub(crate) counted_for_cpu: u64,
 }
 
 impl Default for OperationRecord {
     fn default() -> Self {
-        Self { response: histogram(), service: histogram(), failed: 0, answered: 0, handled: 0 }
+        Self {
+            response: histogram(),
+            service: histogram(),
+            failed: 0,
+            counted_for_rate: 0,
+            counted_for_cpu: 0,
+        }
     }
 }
 
 impl OperationRecord {
-    /// Adds the measurements of `other`.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         self.response.add(&other.response).expect("equal bounds");
         self.service.add(&other.service).expect("equal bounds");
         self.failed += other.failed;
-        self.answered += other.answered;
-        self.handled += other.handled;
+        self.counted_for_rate += other.counted_for_rate;
+        self.counted_for_cpu += other.counted_for_cpu;
     }
 
     /// Answered successfully.
@@ -86,37 +91,30 @@ impl OperationRecord {
     }
 }
 
-/// One second of one core.
-#[derive(Clone, Debug)]
-pub(crate) struct Interval {
-    pub(crate) core: usize,
-    /// The number of the second within the run.
-    pub(crate) index: u64,
-    /// The response times of the replies in this second.
-    pub(crate) response: Histogram<u64>,
-    pub(crate) failed: u64,
-    /// The requests in flight at the end of this second.
-    pub(crate) in_flight: u64,
+/// The number of a core, and its part of one second. The collector sets [`Second::warmup`].
+pub(crate) type CoreSecond = (usize, Second);
+
+pub(crate) fn empty_second(index: u64) -> Second {
+    Second { index, response: histogram(), failed: 0, in_flight: 0, warmup: false }
 }
 
-/// Records the measurements of one core.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     measured: Measured,
-    interval: Interval,
+    core: usize,
+    second: Second,
     /// The start of second 0. It precedes the run if the warm-up is not a whole number of seconds.
     begin: i128,
-    collector: SyncSender<Interval>,
+    collector: SyncSender<CoreSecond>,
     open_loop: bool,
 }
 
 impl Recorder {
     /// Nothing is measured before [`Recorder::start`].
-    pub fn new(core: usize, open_loop: bool, collector: SyncSender<Interval>) -> Self {
+    pub fn new(core: usize, open_loop: bool, collector: SyncSender<CoreSecond>) -> Self {
         let measured =
             Measured { window: Window { from: Nanos::MAX, until: Nanos::MAX }, ..Measured::default() };
-        let interval = Interval { core, index: 0, response: histogram(), failed: 0, in_flight: 0 };
-        Self { measured, interval, begin: 0, collector, open_loop }
+        Self { measured, core, second: empty_second(0), begin: 0, collector, open_loop }
     }
 
     /// Starts the run, whose warm-up begins at `begin`. The seconds are aligned with the start of `window`,
@@ -138,7 +136,7 @@ impl Recorder {
     }
 
     /// Records how late a request was sent through the generator's own fault.
-    pub(crate) fn lag(&mut self, lag: Nanos) {
+    pub(crate) fn record_lag(&mut self, lag: Nanos) {
         self.measured.lag.saturating_record(lag.max(1));
     }
 
@@ -151,16 +149,16 @@ impl Recorder {
     #[inline]
     pub fn success(&mut self, operation: Operation, intended: Nanos, sent: Nanos, now: Nanos) {
         let response = now.saturating_sub(intended).max(1);
-        self.interval.response.saturating_record(response);
+        self.second.response.saturating_record(response);
         let (window, open_loop) = (self.window(), self.open_loop);
-        if window.holds(now) {
+        if window.contains(now) {
             let record = self.record_of(operation);
-            record.handled += 1;
-            record.answered += u64::from(open_loop);
+            record.counted_for_cpu += 1;
+            record.counted_for_rate += u64::from(open_loop);
         }
-        if window.holds(intended) {
+        if window.contains(intended) {
             let record = self.record_of(operation);
-            record.answered += u64::from(!open_loop);
+            record.counted_for_rate += u64::from(!open_loop);
             record.service.saturating_record(now.saturating_sub(sent).max(1));
             if open_loop {
                 record.response.saturating_record(response);
@@ -170,8 +168,8 @@ impl Recorder {
 
     /// Records a failure, under the name that the report shows.
     pub fn failure(&mut self, operation: Operation, name: &str, intended: Nanos) {
-        self.interval.failed += 1;
-        if self.window().holds(intended) {
+        self.second.failed += 1;
+        if self.window().contains(intended) {
             self.record_of(operation).failed += 1;
             *self.measured.errors.entry((operation, name.to_owned())).or_default() += 1;
         }
@@ -192,7 +190,7 @@ impl Recorder {
     }
 
     /// Adds an error description to the report. Only the first few are kept.
-    pub fn note(&mut self, words: String) {
+    pub fn add_note(&mut self, words: String) {
         if self.measured.notes.len() < NOTES_LIMIT {
             self.measured.notes.push(words);
         }
@@ -202,25 +200,22 @@ impl Recorder {
     #[inline]
     pub fn tick(&mut self, now: Nanos, in_flight: u64) {
         let index =
-            u64::try_from((i128::from(now) - self.begin) / i128::from(SECOND)).unwrap_or(self.interval.index);
-        if index > self.interval.index {
+            u64::try_from((i128::from(now) - self.begin) / i128::from(SECOND)).unwrap_or(self.second.index);
+        if index > self.second.index {
             self.hand_over(index, in_flight);
         }
     }
 
     fn hand_over(&mut self, next_index: u64, in_flight: u64) {
-        let core = self.interval.core;
-        let next = Interval { core, index: next_index, response: histogram(), failed: 0, in_flight: 0 };
-        let mut over = std::mem::replace(&mut self.interval, next);
+        let mut over = std::mem::replace(&mut self.second, empty_second(next_index));
         over.in_flight = in_flight;
         // The channel has room for minutes. If it is full, losing a second is better than stalling the load.
-        let _ = self.collector.try_send(over);
+        let _ = self.collector.try_send((self.core, over));
     }
 
     /// Sends the last, incomplete second, and returns the measurements.
     pub fn finish(mut self) -> Measured {
-        let index = self.interval.index + 1;
-        self.hand_over(index, 0);
+        self.hand_over(self.second.index + 1, 0);
         self.measured
     }
 }
@@ -245,7 +240,7 @@ pub struct Measured {
 impl Default for Measured {
     fn default() -> Self {
         Self {
-            operations: vec![None; Operation::COUNT],
+            operations: vec![None; Operation::ALL.len()],
             errors: BTreeMap::new(),
             lag: histogram(),
             losses: BTreeMap::new(),
@@ -259,10 +254,8 @@ impl Measured {
     /// Adds the measurements of another core.
     pub fn add(&mut self, other: Self) {
         for (own, other) in self.operations.iter_mut().zip(other.operations) {
-            match (own.as_mut(), other) {
-                (Some(own), Some(other)) => own.add(&other),
-                (None, Some(other)) => *own = Some(other),
-                (_, None) => {}
+            if let Some(other) = other {
+                own.get_or_insert_default().add(&other);
             }
         }
         for (key, count) in other.errors {
@@ -297,7 +290,7 @@ mod tests {
     use super::*;
     use std::sync::mpsc::sync_channel;
 
-    fn recorder(open_loop: bool) -> (Recorder, std::sync::mpsc::Receiver<Interval>) {
+    fn recorder(open_loop: bool) -> (Recorder, std::sync::mpsc::Receiver<CoreSecond>) {
         let (lines, receiver) = sync_channel(100);
         let mut recorder = Recorder::new(0, open_loop, lines);
         recorder.start(0, Window { from: SECOND, until: 3 * SECOND });
@@ -315,7 +308,7 @@ mod tests {
         assert_eq!(set.succeeded(), 1, "the request of the warm-up does not count");
         assert!(set.response.max() >= 3 * SECOND - SECOND / 100);
         assert!(set.service.max() < SECOND + SECOND / 100);
-        assert_eq!(set.handled, 1, "the CPU time of the window went to the one of the warm-up");
+        assert_eq!(set.counted_for_cpu, 1, "the CPU time of the window went to the one of the warm-up");
     }
 
     /// Danger: a server that is busy with the backlog of the warm-up for the whole window is reported to answer nothing.
@@ -329,7 +322,7 @@ mod tests {
         }
         let measured = recorder.finish();
         let (_, set) = measured.seen().next().unwrap();
-        assert_eq!((set.answered, set.succeeded()), (2_000, 6_000));
+        assert_eq!((set.counted_for_rate, set.succeeded()), (2_000, 6_000));
     }
 
     /// Latencies of up to a minute keep three digits, which the report's percentiles need.
@@ -355,7 +348,7 @@ mod tests {
         recorder.failure(Operation::Get, "NONODE (-101)", 2 * SECOND);
         let measured = recorder.finish();
         let (_, get) = measured.seen().next().unwrap();
-        assert_eq!((get.succeeded(), get.answered, get.failed, get.handled), (1, 1, 1, 1));
+        assert_eq!((get.succeeded(), get.counted_for_rate, get.failed, get.counted_for_cpu), (1, 1, 1, 1));
     }
 
     /// Danger: with a warm-up of 300 ms, the first 700 ms of the measurement are reported as warm-up.
@@ -371,7 +364,8 @@ mod tests {
             recorder.success(Operation::Set, at, at, at);
         }
         recorder.finish();
-        let seen: Vec<(u64, u64)> = receiver.iter().map(|line| (line.index, line.response.len())).collect();
+        let seen: Vec<(u64, u64)> =
+            receiver.iter().map(|(_, line)| (line.index, line.response.len())).collect();
         assert_eq!(seen, [(0, 2), (1, 2), (2, 1)]);
     }
 
@@ -393,7 +387,7 @@ mod tests {
             recorder.success(Operation::Set, at, at, at + 10);
         }
         recorder.finish();
-        let seen: Vec<(u64, u64)> = lines.iter().map(|line| (line.index, line.response.len())).collect();
+        let seen: Vec<(u64, u64)> = lines.iter().map(|(_, line)| (line.index, line.response.len())).collect();
         assert_eq!(seen, [(0, 2), (1, 1), (3, 1)]);
     }
 }

@@ -65,7 +65,6 @@ pub(crate) fn whole_step(most: f64, ticks: usize) -> f64 {
     steps.into_iter().find(|step| *step >= wanted * (1.0 - 1e-9)).unwrap_or(wanted)
 }
 
-/// An axis with explicit ticks.
 struct TickedAxis {
     range: Range<f64>,
     ticks: Vec<f64>,
@@ -127,16 +126,14 @@ impl YAxis {
         }
     }
 
-    /// The coordinate of a value.
-    fn at(&self, value: f64) -> f64 {
+    fn coordinate_of(&self, value: f64) -> f64 {
         match self.scale {
             Scale::Counts => value,
             Scale::Decades => value.max(1e-9).log10().max(self.from),
         }
     }
 
-    /// The value at a coordinate.
-    fn value(&self, at: f64) -> f64 {
+    fn value_at(&self, at: f64) -> f64 {
         match self.scale {
             Scale::Counts => at,
             // Round to three digits, or floating-point error would print 1,000 as 999.
@@ -237,11 +234,12 @@ fn draw_in(
         .x_desc(axes.x_name)
         .y_desc(axes.y_name)
         .x_label_formatter(&|x| (axes.x_label)(*x))
-        .y_label_formatter(&|y| (axes.y_label)(y_axis.value(*y)))
+        .y_label_formatter(&|y| (axes.y_label)(y_axis.value_at(*y)))
         .draw()?;
     for (line, colour) in series.iter().zip(COLOURS.iter().cycle()) {
         let style = colour.stroke_width(2);
-        let points: Vec<(f64, f64)> = line.points.iter().map(|(x, y)| (*x, y_axis.at(*y))).collect();
+        let points: Vec<(f64, f64)> =
+            line.points.iter().map(|(x, y)| (*x, y_axis.coordinate_of(*y))).collect();
         match points[..] {
             // A line of one point would not be seen.
             [(x, y)] => chart.draw_series(LineSeries::new([(x, y), (x, y)], style).point_size(3))?,
@@ -265,7 +263,7 @@ mod tests {
             Scale::Counts => show_count(y.round() as u64),
             Scale::Decades => show_nanos(y as u64),
         };
-        y_axis.ticks.iter().map(|tick| show(y_axis.value(*tick))).collect()
+        y_axis.ticks.iter().map(|tick| show(y_axis.value_at(*tick))).collect()
     }
 
     /// Danger: an axis with the same number twice, or with one alone, cannot be read.

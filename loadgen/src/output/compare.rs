@@ -8,7 +8,7 @@
 //! metrics. Counts of failures are not tested: any increase counts.
 
 use crate::{
-    output::report::{Latency, RECORDED, Report, SCHEMA},
+    output::report::{Latency, Report, SCHEMA},
     units::{duration, rate, show_count, show_nanos, three_digits},
 };
 use anyhow::{Context, bail, ensure};
@@ -30,29 +30,23 @@ const RUNS_ENOUGH: usize = 4;
 /// neighbours.
 const BLOCK_SECONDS: u64 = 5;
 
-/// A measurement that is compared.
+/// A measurement that is compared. The percentiles and `Max` are of the response time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Metric {
+pub(crate) enum Metric {
     /// Successes a second.
     Rate,
-    /// Median response time.
     P50,
-    /// 99th percentile.
     P99,
-    /// 99.9th percentile.
     P999,
-    /// Largest.
     Max,
     /// CPU time of the server per operation.
     Cpu,
-    /// Failures.
     Errors,
     /// Established connections that were lost.
     Reconnects,
 }
 
 impl Metric {
-    /// Every metric.
     pub const ALL: [Self; 8] =
         [Self::Rate, Self::P50, Self::P99, Self::P999, Self::Max, Self::Cpu, Self::Errors, Self::Reconnects];
 
@@ -143,16 +137,16 @@ impl Metric {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Budget {
     metric: Metric,
-    above: bool,
+    is_upper_limit: bool,
     /// Relative (0.1 for 10%) or, without a percent sign, absolute: nanoseconds, operations a second, a count.
     limit: f64,
-    relative: bool,
+    limits_change: bool,
     text: String,
 }
 
 impl Budget {
     fn is_exceeded_by(&self, value: f64) -> bool {
-        if self.above { value > self.limit } else { value < self.limit }
+        if self.is_upper_limit { value > self.limit } else { value < self.limit }
     }
 }
 
@@ -186,9 +180,9 @@ pub fn budget(text: &str) -> Result<Budget, String> {
     };
     Ok(Budget {
         metric,
-        above: text.as_bytes()[at] == b'>',
+        is_upper_limit: text.as_bytes()[at] == b'>',
         limit: if relative { limit / 100.0 } else { limit },
-        relative,
+        limits_change: relative,
         text: text.to_owned(),
     })
 }
@@ -208,8 +202,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Change relative to the first set.
-    pub fn change(&self) -> f64 {
+    pub(crate) fn relative_change(&self) -> f64 {
         if self.before == 0.0 {
             if self.after == 0.0 { 0.0 } else { f64::INFINITY }
         } else {
@@ -331,7 +324,7 @@ pub(crate) fn load_differences(before: &[Report], after: &[Report]) -> Vec<Strin
         ("seconds of warm-up", |run| three_digits(run.load.warmup_seconds)),
         // The duration of a replay is a result.
         ("measured seconds", |run| {
-            if run.load.keys == RECORDED { "a whole replay".to_owned() } else { three_digits(run.seconds) }
+            if run.load.is_replay() { "a whole replay".to_owned() } else { three_digits(run.seconds) }
         }),
         ("verification", |run| run.verification.is_some().to_string()),
         ("being interrupted", |run| run.interrupted.to_string()),
@@ -346,8 +339,7 @@ pub(crate) fn load_differences(before: &[Report], after: &[Report]) -> Vec<Strin
     differences
 }
 
-/// The lines as a table.
-pub(crate) fn show(lines: &[Comparison], runs: (usize, usize)) -> String {
+pub(crate) fn table(lines: &[Comparison], runs: (usize, usize)) -> String {
     let mut out = String::new();
     let all: Vec<&Comparison> = lines.iter().collect();
     let corrected = holm(&all);
@@ -356,7 +348,7 @@ pub(crate) fn show(lines: &[Comparison], runs: (usize, usize)) -> String {
     let _ =
         writeln!(out, "{:<8}{:>14}{:>14}{:>10}  {:<8}{:<8}", "", "before", "after", "change", "p", "p Holm");
     for (line, corrected) in lines.iter().zip(&corrected) {
-        let change = line.change();
+        let change = line.relative_change();
         let probability = |p: Option<f64>| p.map_or("-".to_owned(), three_digits);
         let _ = writeln!(
             out,
@@ -410,19 +402,20 @@ pub(crate) fn show(lines: &[Comparison], runs: (usize, usize)) -> String {
 
 /// The metrics that have a budget on their change. They are the family of tests that Holm's method corrects.
 fn family<'a>(lines: &'a [Comparison], budgets: &[Budget]) -> Vec<&'a Comparison> {
-    let limited =
-        |line: &&Comparison| budgets.iter().any(|budget| budget.relative && budget.metric == line.metric);
+    let limited = |line: &&Comparison| {
+        budgets.iter().any(|budget| budget.limits_change && budget.metric == line.metric)
+    };
     lines.iter().filter(|line| !line.metric.counts_failures()).filter(limited).collect()
 }
 
 /// Fails if a budget on a change would be checked with blocks of seconds, unless `blocks_are_enough`. Blocks
 /// show differences even between two runs of one server.
-pub(crate) fn check_runs(
+pub(crate) fn ensure_enough_runs(
     runs: (usize, usize),
     budgets: &[Budget],
     blocks_are_enough: bool,
 ) -> anyhow::Result<()> {
-    let change = budgets.iter().find(|budget| budget.relative && !budget.metric.counts_failures());
+    let change = budgets.iter().find(|budget| budget.limits_change && !budget.metric.counts_failures());
     if let Some(budget) = change {
         ensure!(
             blocks_are_enough || runs.0.min(runs.1) >= RUNS_ENOUGH,
@@ -438,7 +431,7 @@ pub(crate) fn check_runs(
 
 /// Fails if there are too few samples for any difference to be significant, because a budget could then never
 /// fail.
-pub(crate) fn check_power(lines: &[Comparison], budgets: &[Budget]) -> anyhow::Result<()> {
+pub(crate) fn ensure_enough_samples(lines: &[Comparison], budgets: &[Budget]) -> anyhow::Result<()> {
     let family = family(lines, budgets);
     for line in &family {
         let (n, m) = line.samples;
@@ -457,10 +450,10 @@ pub(crate) fn check_power(lines: &[Comparison], budgets: &[Budget]) -> anyhow::R
 
 /// Checks before a single run that it can evaluate these budgets. Fails if one compares two runs, or needs a
 /// measurement that the run will lack.
-pub(crate) fn check_alone(budgets: &[Budget], server_is_named: bool) -> anyhow::Result<()> {
+pub(crate) fn ensure_budgets_fit_one_run(budgets: &[Budget], server_is_named: bool) -> anyhow::Result<()> {
     for budget in budgets {
         ensure!(
-            !budget.relative,
+            !budget.limits_change,
             "`{}` compares two runs; write a limit such as p99>5ms, or use loadgen compare",
             budget.text
         );
@@ -474,16 +467,16 @@ pub(crate) fn check_alone(budgets: &[Budget], server_is_named: bool) -> anyhow::
 }
 
 /// The budgets with absolute limits that a single run exceeds.
-pub fn exceeded_alone(report: &Report, budgets: &[Budget]) -> anyhow::Result<Vec<String>> {
+pub fn exceeded_by_run(report: &Report, budgets: &[Budget]) -> anyhow::Result<Vec<String>> {
     let mut failed = Vec::new();
     for budget in budgets {
-        ensure!(!budget.relative, "`{}` compares two runs; use loadgen compare", budget.text);
+        ensure!(!budget.limits_change, "`{}` compares two runs; use loadgen compare", budget.text);
         let value = budget.metric.value_in(report).with_context(|| {
             format!("`{}`: this run has no such measurement; the server's CPU time needs --pid", budget.text)
         })?;
         if report.total.succeeded == 0 && !budget.metric.counts_failures() {
             failed.push(format!("{}: nothing was answered", budget.text));
-        } else if budget.metric.hides_outage(report, budget.limit) && budget.above {
+        } else if budget.metric.hides_outage(report, budget.limit) && budget.is_upper_limit {
             let outage = report.losses.without_server_seconds;
             failed.push(format!("{}: there was no server for {outage:.1} s", budget.text));
         } else if budget.is_exceeded_by(value) {
@@ -497,7 +490,7 @@ pub fn exceeded_alone(report: &Report, budgets: &[Budget]) -> anyhow::Result<Vec
 /// replies has good latencies.
 pub fn failed_runs(before: &[Report], after: &[Report]) -> Vec<String> {
     let describe = |name: &str, set: &[Report]| {
-        let why = |report: &Report| match report.failed() {
+        let why = |report: &Report| match report.failure_reason() {
             None if report.total.succeeded == 0 => Some("nothing was answered"),
             why => why,
         };
@@ -519,11 +512,11 @@ pub(crate) fn exceeded(lines: &[Comparison], budgets: &[Budget]) -> Vec<String> 
             failed.push(format!("{}: the runs do not have this measurement", budget.text));
             continue;
         };
-        let value = if budget.relative { line.change() } else { line.after };
+        let value = if budget.limits_change { line.relative_change() } else { line.after };
         let p = family
             .iter()
             .zip(&corrected)
-            .find(|(other, _)| budget.relative && other.metric == line.metric)
+            .find(|(other, _)| budget.limits_change && other.metric == line.metric)
             .and_then(|(_, p)| *p);
         if budget.is_exceeded_by(value) && p.is_none_or(|p| p < SIGNIFICANT) {
             failed.push(format!(
@@ -601,14 +594,14 @@ mod tests {
         let line = |metric, n| Comparison { metric, before: 1.0, after: 9.0, samples: (n, n), p: None };
         let budgets = ["p50>+10%", "p99>+10%", "errors>+0%"].map(|text| budget(text).unwrap());
         let lines = |n| [line(Metric::P50, n), line(Metric::P99, n), line(Metric::Errors, n)];
-        let words = check_power(&lines(3), &budgets[..1]).unwrap_err().to_string();
+        let words = ensure_enough_samples(&lines(3), &budgets[..1]).unwrap_err().to_string();
         assert!(words.contains("3 and 3 samples") && words.contains("at least 4 runs"), "{words}");
-        assert!(check_power(&lines(4), &budgets[..1]).is_ok());
-        let words = check_power(&lines(4), &budgets[..2]).unwrap_err().to_string();
+        assert!(ensure_enough_samples(&lines(4), &budgets[..1]).is_ok());
+        let words = ensure_enough_samples(&lines(4), &budgets[..2]).unwrap_err().to_string();
         assert!(words.contains("at least 5 runs"), "two metrics need more: {words}");
-        assert!(check_power(&lines(1), &budgets[2..]).is_ok(), "failures need no test");
+        assert!(ensure_enough_samples(&lines(1), &budgets[2..]).is_ok(), "failures need no test");
         assert!((least_p(4, 4) - 2.0 / 70.0).abs() < 1e-12 && (least_p(3, 3) - 0.1).abs() < 1e-12);
-        assert!(show(&lines(3), (3, 3)).contains("can be significant"), "{}", show(&lines(3), (3, 3)));
+        assert!(table(&lines(3), (3, 3)).contains("can be significant"), "{}", table(&lines(3), (3, 3)));
     }
 
     fn report() -> Report {
@@ -648,12 +641,15 @@ mod tests {
             .collect();
         assert_eq!(Metric::Rate.blocks(&one), [2.0, 7.0]);
         let budgets = [budget("p99>+10%").unwrap()];
-        let words = check_runs((1, 1), &budgets, false).unwrap_err().to_string();
+        let words = ensure_enough_runs((1, 1), &budgets, false).unwrap_err().to_string();
         assert!(words.contains("--by-blocks") && words.contains("1 and 1 runs"), "{words}");
-        assert!(check_runs((1, 1), &budgets, true).is_ok() && check_runs((4, 4), &budgets, false).is_ok());
-        assert!(check_runs((1, 1), &[budget("errors>+0%").unwrap()], false).is_ok());
+        assert!(
+            ensure_enough_runs((1, 1), &budgets, true).is_ok()
+                && ensure_enough_runs((4, 4), &budgets, false).is_ok()
+        );
+        assert!(ensure_enough_runs((1, 1), &[budget("errors>+0%").unwrap()], false).is_ok());
         let lines = compare(&[one.clone()], &[one]).unwrap();
-        assert!(show(&lines, (1, 1)).contains("not independent"), "{}", show(&lines, (1, 1)));
+        assert!(table(&lines, (1, 1)).contains("not independent"), "{}", table(&lines, (1, 1)));
     }
 
     /// Danger: one of the runs had another load.
@@ -713,7 +709,7 @@ mod tests {
         assert!(budget("p99").is_err());
         for (text, limit) in [("p99>5ms", 5e6), ("max>2s", 2e9), ("p50>700us", 7e5), ("ops/s<40k", 4e4)] {
             assert_eq!(
-                budget(text).map(|budget| (budget.limit, budget.relative)),
+                budget(text).map(|budget| (budget.limit, budget.limits_change)),
                 Ok((limit, false)),
                 "{text}"
             );
@@ -722,8 +718,8 @@ mod tests {
         for wrong in ["p99>fast", "p99>5", "cpu<0", "errors>5ms", "ops/s<5ms", "p99>nan"] {
             assert!(budget(wrong).is_err(), "{wrong}");
         }
-        assert!(check_alone(&[budget("p99>5ms").unwrap()], false).is_ok());
-        assert!(check_alone(&[budget("p99>+10%").unwrap()], true).is_err());
-        assert!(check_alone(&[budget("cpu>9us").unwrap()], false).is_err());
+        assert!(ensure_budgets_fit_one_run(&[budget("p99>5ms").unwrap()], false).is_ok());
+        assert!(ensure_budgets_fit_one_run(&[budget("p99>+10%").unwrap()], true).is_err());
+        assert!(ensure_budgets_fit_one_run(&[budget("cpu>9us").unwrap()], false).is_err());
     }
 }

@@ -34,8 +34,7 @@ impl Live {
         Self::Bar(ProgressBar::new(seconds).with_style(style))
     }
 
-    /// Takes the bar away.
-    pub fn finish(&self) {
+    pub(crate) fn clear_bar(&self) {
         if let Self::Bar(bar) = self {
             bar.finish_and_clear();
         }

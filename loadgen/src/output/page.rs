@@ -4,14 +4,13 @@ use crate::{
     measure::facts::changes,
     output::{
         chart::{Axes, Scale, Series, draw, whole_step},
-        report::{Failure, RECORDED, Report, SecondResult},
+        report::{Failure, Report, SecondResult},
     },
     units::{show_count, show_nanos, three_digits},
 };
 use maud::{DOCTYPE, Html, html};
 
-/// Longest text of a mix that makes a heading.
-const TITLE_CHARS: usize = 48;
+const MIX_TITLE_CHARS_MAX: usize = 48;
 
 const STYLE: &str = "\
 body{font:15px/1.45 system-ui,sans-serif;color:#222;max-width:980px;margin:2em auto;padding:0 1em}\
@@ -61,10 +60,10 @@ pub fn page(report: &Report) -> String {
 /// The heading: the mix if it fits on a line, and otherwise its rate and its number of operations.
 fn title(report: &Report) -> String {
     let text = mix_text(report);
-    if text.len() <= TITLE_CHARS {
+    if text.len() <= MIX_TITLE_CHARS_MAX {
         return text;
     }
-    if report.load.keys == RECORDED {
+    if report.load.is_replay() {
         return "replay of a transaction log".to_owned();
     }
     let operations = report.load.mixes.iter().map(|(mix, _)| mix.split(',').count()).sum::<usize>();
@@ -86,7 +85,7 @@ fn mix_text(report: &Report) -> String {
 fn about(report: &Report) -> Html {
     let load = &report.load;
     let loop_text = match (load.loop_kind.as_str(), load.poisson) {
-        _ if load.keys == RECORDED => "recorded writes".to_owned(),
+        _ if load.is_replay() => "recorded writes".to_owned(),
         ("closed", _) => format!("closed loop, {} in flight on each", load.in_flight),
         (_, true) => "open loop with Poisson arrivals".to_owned(),
         _ => "open loop with equal gaps".to_owned(),
@@ -106,7 +105,7 @@ fn about(report: &Report) -> Html {
             "; values of " (bytes) " bytes; "
             (show_count(load.znodes)) " znodes, " (load.keys) " keys; measured for " (three_digits(report.seconds)) " s"
             @if report.interrupted { " (ended early)" }
-            @if load.keys != RECORDED { "; seed " (load.seed) }
+            @if !load.is_replay() { "; seed " (load.seed) }
             "."
         }
         p.about {
@@ -226,7 +225,7 @@ fn curves(report: &Report) -> Html {
         points: curve.iter().map(|(q, nanos)| (-(1.0 - q).log10(), *nanos as f64)).collect(),
     };
     let mut series = Vec::new();
-    if report.load.loop_kind == "open" {
+    if report.load.is_open_loop() {
         series.push(line("response time (from the intended send)", &report.total.response_curve));
         series.push(line("service time (from the actual send)", &report.total.service_curve));
     } else {
@@ -265,7 +264,6 @@ fn percentile_label(nines: f64) -> String {
     format!("{percent:.digits$}%")
 }
 
-/// A table that is as wide as it needs to be.
 fn table(heading: &str, columns: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> Html {
     html! {
         h2 { (heading) }
@@ -282,7 +280,7 @@ fn operations(report: &Report) -> Html {
     let mut rows: Vec<_> =
         report.operations.iter().map(|(name, result)| result.cells(name, &result.response_ns)).collect();
     rows.push(report.total.cells("all", &report.total.response_ns));
-    if report.load.loop_kind == "open" {
+    if report.load.is_open_loop() {
         rows.push(report.total.cells("all, service time", &report.total.service_ns));
     }
     let columns = ["operation", "count", "a second", "errors", "p50", "p90", "p99", "p99.9", "p99.99", "max"];

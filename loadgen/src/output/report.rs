@@ -47,8 +47,7 @@ pub struct Latency {
 }
 
 impl Latency {
-    /// The statistics of a histogram.
-    pub fn of(histogram: &Histogram<u64>) -> Self {
+    pub(crate) fn of(histogram: &Histogram<u64>) -> Self {
         let quantile = |q| histogram.value_at_quantile(q);
         Self {
             min: if histogram.is_empty() { 0 } else { histogram.min() },
@@ -76,9 +75,8 @@ pub struct OperationResult {
     pub response_ns: Latency,
     /// From the actual send.
     pub service_ns: Latency,
-    /// Response time by quantile, for drawing.
+    /// The points of the percentile charts: a quantile and its time.
     pub(crate) response_curve: Vec<(f64, Nanos)>,
-    /// Service time by quantile.
     pub(crate) service_curve: Vec<(f64, Nanos)>,
 }
 
@@ -126,7 +124,6 @@ pub struct Report {
     pub(crate) loadgen_version: String,
     /// The description of the load.
     pub load: LoadFacts,
-    /// The generator's machine.
     pub(crate) machine: Machine,
     /// `mntr` of the servers before the run.
     pub(crate) server_before: ServerFacts,
@@ -195,6 +192,16 @@ pub struct LoadFacts {
     pub(crate) seed: u64,
 }
 
+impl LoadFacts {
+    pub(crate) fn is_replay(&self) -> bool {
+        self.keys == RECORDED
+    }
+
+    pub(crate) fn is_open_loop(&self) -> bool {
+        self.loop_kind == "open"
+    }
+}
+
 impl Report {
     /// The report of a generated load.
     pub fn new(settings: &Settings, outcome: &Outcome) -> Self {
@@ -204,7 +211,7 @@ impl Report {
     /// The report of a load that `settings` do not describe, such as a replay.
     pub(crate) fn of(load: LoadFacts, settings: &Settings, outcome: &Outcome) -> Self {
         let measured = &outcome.measured;
-        let open_loop = load.loop_kind == "open";
+        let open_loop = load.is_open_loop();
         let seconds = measured.window.seconds().max(1e-9);
         let mut all = OperationRecord::default();
         let mut operations = BTreeMap::new();
@@ -214,7 +221,7 @@ impl Report {
         }
         let total = result(&all, seconds, open_loop);
         // CPU time is divided by the replies within the window, not by the requests that were due in it.
-        let handled = (all.handled as f64).max(1.0);
+        let handled = (all.counted_for_cpu as f64).max(1.0);
         let mut failures = Vec::new();
         for ((operation, name), &count) in &measured.errors {
             failures.push(Failure { operation: operation.name().to_owned(), name: name.clone(), count });
@@ -273,7 +280,7 @@ impl Report {
     }
 
     /// Why the run as a whole has failed, whatever its measurements are.
-    pub fn failed(&self) -> Option<&'static str> {
+    pub fn failure_reason(&self) -> Option<&'static str> {
         if self.losses.server_gone {
             Some("the server was gone at the end")
         } else if self.total.succeeded == 0 && self.total.failed > 0 {
@@ -302,7 +309,7 @@ impl Report {
         remarks.extend(self.losses.show(self.seconds));
         let plan = &settings.plan;
         let parts = if plan.pace.has(Operation::Multi) { plan.multi_parts } else { 1 };
-        let (request_bytes, is_replay) = (self.load.value_bytes.1 * parts, self.load.keys == RECORDED);
+        let (request_bytes, is_replay) = (self.load.value_bytes.1 * parts, self.load.is_replay());
         if self.total.failed > 0 && request_bytes > REQUEST_BYTES_USUAL && !is_replay {
             remarks.push(format!("Requests were up to {request_bytes} bytes long, {TOO_LARGE}."));
         }
@@ -329,8 +336,8 @@ impl Report {
             // at most 5 %.
             Pace::Open { .. } => {
                 let wanted = (self.total.succeeded + self.total.failed) as f64 / self.seconds;
-                let on_its_way = (self.total.service_ns.p50 as f64 * 1e-9 / self.seconds).min(0.05);
-                if self.total.rate < (0.99 - on_its_way) * wanted {
+                let in_flight_share = (self.total.service_ns.p50 as f64 * 1e-9 / self.seconds).min(0.05);
+                if self.total.rate < (0.99 - in_flight_share) * wanted {
                     remarks.push(format!(
                         "The server answered {}/s of the {}/s that were due.",
                         show_count(self.total.rate as u64),
@@ -366,7 +373,7 @@ impl Report {
         if self.operations.len() > 1 {
             rows.push(self.total.cells("total", &self.total.response_ns));
         }
-        if self.load.loop_kind == "open" {
+        if self.load.is_open_loop() {
             rows.push(self.total.cells("  service time", &self.total.service_ns));
         }
         let widths: Vec<usize> =
@@ -430,16 +437,16 @@ impl Losses {
 }
 
 fn result(record: &OperationRecord, seconds: f64, open_loop: bool) -> OperationResult {
-    let service_ns = Latency::of(&record.service);
-    let service_curve = curve(&record.service);
+    // A closed loop has no schedule, so its response times are its service times.
+    let response = if open_loop { &record.response } else { &record.service };
     OperationResult {
         succeeded: record.succeeded(),
         failed: record.failed,
-        rate: record.answered as f64 / seconds,
-        response_ns: if open_loop { Latency::of(&record.response) } else { service_ns.clone() },
-        response_curve: if open_loop { curve(&record.response) } else { service_curve.clone() },
-        service_ns,
-        service_curve,
+        rate: record.counted_for_rate as f64 / seconds,
+        response_ns: Latency::of(response),
+        response_curve: curve(response),
+        service_ns: Latency::of(&record.service),
+        service_curve: curve(&record.service),
     }
 }
 
@@ -472,7 +479,7 @@ pub(crate) fn load_facts(settings: &Settings) -> LoadFacts {
         Pace::Closed { mix, in_flight } => ("closed", vec![(mix.show(), None)], false, *in_flight),
     };
     LoadFacts {
-        hosts: settings.hosts.show(),
+        hosts: settings.hosts.connect_string(),
         security: settings.hosts.list[0].access.names(),
         loop_kind: loop_kind.to_owned(),
         mixes,

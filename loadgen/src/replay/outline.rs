@@ -48,8 +48,7 @@ pub(super) struct OutlineNode {
 pub(super) struct Outline {
     /// A parent sorts before its children.
     pub(super) nodes: BTreeMap<String, OutlineNode>,
-    /// The open sessions.
-    pub(super) sessions: BTreeSet<SessionId>,
+    pub(super) open_sessions: BTreeSet<SessionId>,
     ephemerals: HashMap<SessionId, BTreeSet<String>>,
 }
 
@@ -70,15 +69,15 @@ fn is_reserved(path: &str) -> bool {
 impl Outline {
     pub(super) fn new() -> Self {
         let nodes = BTreeMap::from([(String::new(), OutlineNode::default())]);
-        Self { nodes, sessions: BTreeSet::new(), ephemerals: HashMap::new() }
+        Self { nodes, open_sessions: BTreeSet::new(), ephemerals: HashMap::new() }
     }
 
     pub(super) fn load(&mut self, entry: SnapshotEntry<'_>) {
         match entry {
-            SnapshotEntry::Session { session, .. } => drop(self.sessions.insert(session)),
+            SnapshotEntry::Session { session, .. } => drop(self.open_sessions.insert(session)),
             SnapshotEntry::Node(StoredNode { path, data, stat, .. }) => {
                 // The id of a session of server 255 has the same high byte as the owner of a TTL znode.
-                let has_ttls = !self.sessions.contains(&SessionId(stat.ephemeral_owner));
+                let has_ttls = !self.open_sessions.contains(&SessionId(stat.ephemeral_owner));
                 let owner = match Owner::decode(stat.ephemeral_owner, has_ttls) {
                     Owner::Session(session) => Some(session),
                     Owner::Nobody | Owner::Container | Owner::Ttl(_) => None,
@@ -129,7 +128,7 @@ impl Outline {
 
     /// Ends a session, and returns the deletions of its ephemerals.
     pub(super) fn close(&mut self, session: SessionId) -> Vec<Edit> {
-        self.sessions.remove(&session);
+        self.open_sessions.remove(&session);
         let paths = self.ephemerals.remove(&session).unwrap_or_default();
         paths
             .into_iter()

@@ -66,7 +66,7 @@ impl<'a> Marker<'a> {
         let path = format!("{}/absent-{:x}", settings.plan.root, fastrand::u128(..));
         // If this fails, the log still has the start of the session.
         let _ = client.call(OpCode::Delete, |out| put_delete(out, literal(&path)));
-        let marker = Self { host, session: client.granted.session, zxid: client.last_zxid() };
+        let marker = Self { host, session: client.session_id, zxid: client.last_zxid() };
         client.close();
         Some(marker)
     }

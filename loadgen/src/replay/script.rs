@@ -57,8 +57,7 @@ impl Cue {
         }
     }
 
-    /// The cue's size in memory.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.edits().iter().map(|edit| size_of::<Edit>() + edit.path.len()).sum::<usize>()
     }
 }
@@ -179,7 +178,7 @@ pub(super) fn write(
 /// Applies a successful transaction to the outline, and returns the action that repeats it.
 fn apply(outline: &mut Outline, session: SessionId, txn: &Txn<'_>) -> Option<Action> {
     match txn {
-        Txn::CreateSession { .. } => outline.sessions.insert(session).then_some(Action::Open),
+        Txn::CreateSession { .. } => outline.open_sessions.insert(session).then_some(Action::Open),
         Txn::CloseSession { .. } => Some(Action::Close(outline.close(session))),
         Txn::Multi(parts) => {
             let edits: Vec<Edit> = parts.iter().filter_map(|part| outline.apply(session, part)).collect();
@@ -192,7 +191,7 @@ fn apply(outline: &mut Outline, session: SessionId, txn: &Txn<'_>) -> Option<Act
 impl Script {
     fn lay_out(&mut self, outline: &mut Outline) {
         self.push(OWN_LINK, Action::Open);
-        outline.sessions.iter().for_each(|session| self.open(*session));
+        outline.open_sessions.iter().for_each(|session| self.open(*session));
         let count = outline.nodes.len() as u64;
         for (path, node) in &mut outline.nodes {
             node.first_version = node.version;
@@ -239,7 +238,7 @@ impl Script {
                 self.facts.value_bytes = Some((least.min(bytes), most.max(bytes)));
             }
         }
-        self.batch_bytes += cue.bytes();
+        self.batch_bytes += cue.memory_bytes();
         self.batch.push(cue);
         if self.batch_bytes >= BATCH_BYTES {
             self.send_batch();

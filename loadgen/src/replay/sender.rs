@@ -21,9 +21,9 @@ use crate::{
         record::{Measured, Recorder, Window},
     },
     workload::{
-        layout::FIRST_BYTE,
+        layout::FILLER_BYTE,
         operation::{Mode, Operation, put_create, put_delete, put_multi_part, put_path, put_set},
-        traffic::Shared,
+        traffic::SharedByCores,
     },
 };
 use bytes::BufMut;
@@ -44,12 +44,11 @@ const QUEUED_BYTES_LIMIT: usize = 3 << 19;
 pub(super) const IN_FLIGHT_LIMIT: usize = 1000;
 /// A link gets no more requests while this many bytes wait for space in its socket.
 const UNSENT_BYTES_LIMIT: usize = 64 << 10;
-/// How long sessions may take to be closed at the end.
-const LEAVE_TIMEOUT: Nanos = 5 * SECOND;
+const CLOSE_TIMEOUT: Nanos = 5 * SECOND;
 /// How often Ctrl-C and the end of a second are checked.
 const CHECK_EVERY: Nanos = 50 * MILLISECOND;
 
-/// What the sender and the main thread share, besides [`Shared`].
+/// What the sender and the main thread share, besides [`SharedByCores`].
 #[derive(Default)]
 pub(super) struct Signals {
     /// The progress, as of the last admitted cue.
@@ -57,7 +56,7 @@ pub(super) struct Signals {
     /// Every cue is answered.
     pub(super) is_complete: AtomicBool,
     /// The sessions may be closed. Until then their ephemerals can be read back.
-    pub(super) may_leave: AtomicBool,
+    pub(super) may_close_sessions: AtomicBool,
 }
 
 enum Stage {
@@ -65,8 +64,7 @@ enum Stage {
     Playing(Recorder),
     /// The sessions stay open, so that their ephemerals can be read back.
     Holding,
-    /// The sessions are being closed.
-    Leaving {
+    ClosingSessions {
         until: Nanos,
     },
 }
@@ -94,7 +92,7 @@ struct Backlog {
 }
 
 pub(super) struct CueSender {
-    shared: Arc<Shared>,
+    shared: Arc<SharedByCores>,
     signals: Arc<Signals>,
     /// The znode that takes the place of the source's root.
     replay_root: String,
@@ -121,7 +119,7 @@ pub(super) struct CueSender {
 
 impl CueSender {
     pub(super) fn new(
-        (shared, signals): (Arc<Shared>, Arc<Signals>),
+        (shared, signals): (Arc<SharedByCores>, Arc<Signals>),
         replay_root: String,
         speed: Option<f64>,
         stall_timeout: Nanos,
@@ -186,13 +184,13 @@ impl CueSender {
                 continue;
             }
             if let (Stage::Playing(recorder), Some(_), false) = (&mut self.stage, self.speed, self.was_full) {
-                recorder.lag(now - intended);
+                recorder.record_lag(now - intended);
             }
             if self.queued_bytes == 0 {
                 self.progress_at = now;
             }
             self.admitted += 1;
-            self.queued_bytes += cue.bytes();
+            self.queued_bytes += cue.memory_bytes();
             let (link, number) = (cue.link, self.admitted);
             let mut earlier = self.order.enter((link, number), cue.edits());
             cue.owners.iter().for_each(|owner| self.order.note_deleter((link, number), *owner));
@@ -231,7 +229,7 @@ impl CueSender {
             }
             let link = &links.all[index];
             let has_room = link.is_ready() && at < IN_FLIGHT_LIMIT && link.unsent() < UNSENT_BYTES_LIMIT;
-            let spec = |op| RequestSpec::new(op, operation(&next.cue), next.intended);
+            let spec = |op| RequestSpec::new(op, measured_operation(&next.cue), next.intended);
             let (replay_root, filler) = (&self.replay_root, &mut self.filler);
             match &next.cue.action {
                 Action::Open if at == 0 => {
@@ -277,7 +275,7 @@ impl CueSender {
             self.runnable.push(waiter);
         }
         self.order.leave((link.index, number), cue.edits());
-        self.queued_bytes -= cue.bytes();
+        self.queued_bytes -= cue.memory_bytes();
         self.in_flight -= 1;
         self.progress_at = now;
         if matches!(cue.action, Action::Close(_)) {
@@ -286,11 +284,12 @@ impl CueSender {
         match (&mut self.stage, failure) {
             (Stage::Playing(recorder), None) => {
                 let intended = if self.speed.is_some() { intended } else { sent };
-                recorder.success(operation(&cue), intended, sent, now);
+                recorder.success(measured_operation(&cue), intended, sent, now);
             }
             (Stage::Playing(recorder), Some(name)) => {
-                recorder.failure(operation(&cue), name, intended);
-                recorder.note(format!("Cannot write {}.", describe_failure(&cue, &self.replay_root, name)));
+                recorder.failure(measured_operation(&cue), name, intended);
+                recorder
+                    .add_note(format!("Cannot write {}.", describe_failure(&cue, &self.replay_root, name)));
             }
             (_, Some(name)) => self
                 .shared
@@ -333,9 +332,9 @@ impl CueSender {
         );
         let Stage::Playing(recorder) = &mut self.stage else { return self.shared.fail(why) };
         for queued in self.backlogs.iter().flat_map(|backlog| &backlog.queue) {
-            recorder.failure(operation(&queued.cue), "not answered in time", queued.intended);
+            recorder.failure(measured_operation(&queued.cue), "not answered in time", queued.intended);
         }
-        recorder.note(format!("The replay was ended: {why}."));
+        recorder.add_note(format!("The replay was ended: {why}."));
     }
 
     fn is_sending(&self) -> bool {
@@ -347,19 +346,19 @@ impl Load for CueSender {
     fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn {
         match self.stage {
             Stage::LayingOut(_) | Stage::Playing(_) => return self.play(links, now),
-            Stage::Holding if self.signals.may_leave.load(Ordering::Acquire) => {
+            Stage::Holding if self.signals.may_close_sessions.load(Ordering::Acquire) => {
                 links.close_all(now);
-                self.stage = Stage::Leaving { until: now + LEAVE_TIMEOUT };
+                self.stage = Stage::ClosingSessions { until: now + CLOSE_TIMEOUT };
             }
-            Stage::Leaving { until } if links.are_closed() || now >= until => return Turn::Done,
-            Stage::Holding | Stage::Leaving { .. } => {}
+            Stage::ClosingSessions { until } if links.has_no_session() || now >= until => return Turn::Done,
+            Stage::Holding | Stage::ClosingSessions { .. } => {}
         }
         Turn::Until(now + 5 * MILLISECOND)
     }
 
     fn ready(&mut self, link: &mut Link, now: Nanos) {
         self.shared.presence.connected(now);
-        if matches!(self.stage, Stage::Leaving { .. }) {
+        if matches!(self.stage, Stage::ClosingSessions { .. }) {
             link.close_session(now, now, now);
         } else if self.is_sending() && self.backlogs[link.index].sent > 0 {
             // A link without a connection can only have sent the cue that opens its session.
@@ -415,8 +414,7 @@ fn describe_failure(cue: &Cue, replay_root: &str, name: &str) -> String {
     )
 }
 
-/// The name under which a cue is measured.
-fn operation(cue: &Cue) -> Operation {
+fn measured_operation(cue: &Cue) -> Operation {
     match &cue.action {
         Action::Begin | Action::Open | Action::Close(_) => Operation::Session,
         Action::Multi(_) => Operation::Multi,
@@ -446,7 +444,7 @@ fn put_edit(out: &mut Vec<u8>, replay_root: &str, edit: &Edit, filler: &mut Vec<
         out.extend_from_slice(edit.path.as_bytes());
     };
     if let Effect::Create { bytes, .. } | Effect::Set { bytes } = edit.effect {
-        filler.resize(filler.len().max(bytes), FIRST_BYTE);
+        filler.resize(filler.len().max(bytes), FILLER_BYTE);
     }
     match edit.effect {
         Effect::Create { bytes, is_ephemeral } => {

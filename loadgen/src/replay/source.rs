@@ -164,13 +164,14 @@ impl Source {
                 let sizes = logs.iter().filter_map(|log| fs::metadata(&log.path).ok());
                 let (bytes, read) = (sizes.map(|facts| facts.len()).sum::<u64>().max(1), Cell::new(0));
                 let on_read = |more| read.set(read.get() + more);
-                // Checking the end of a log would map the whole file into memory.
+                // These options skip the check of a log's end, which would map the whole file into memory.
                 log_scan::scan(logs, ScanOptions::after(self.base), &on_read, |event| match event {
                     LogEvent::Record(record, _) => {
                         take(record.zxid, record.transaction, read.get() * 100 / bytes)
                     }
                     LogEvent::Finding(finding) if finding.is_damage => Err(Some(anyhow!("{finding}"))),
                     LogEvent::Finding(finding) => {
+                        // A finding without an offset concerns a whole file, so a log may be missing there.
                         gaps.extend(finding.offset.is_none().then(|| format!("{finding}.")));
                         Ok(())
                     }

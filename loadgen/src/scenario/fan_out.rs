@@ -47,8 +47,7 @@ const BATCH_WINDOW: Nanos = MILLISECOND / 5;
 /// session.
 const WARMUP_ROUNDS: usize = 10;
 
-/// The data that each change writes.
-const VALUE: &[u8] = &[b'.'; 100];
+const CHANGED_DATA: &[u8] = &[b'.'; 100];
 
 /// The length of the scenario.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,7 +82,7 @@ pub struct Round {
     /// Until the last event arrived.
     pub last_event: Nanos,
     /// Until the last session had read the new data.
-    pub(crate) last_data: Nanos,
+    pub(crate) last_read: Nanos,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,7 +96,7 @@ enum Stage {
         /// When the reply to the change arrived.
         answered: Option<Nanos>,
     },
-    Leaving,
+    ClosingSessions,
 }
 
 /// The fan-out of one node to every link.
@@ -106,24 +105,20 @@ pub struct FanOut<'a> {
     watched: Watched,
     rereads: Rereads,
     extent: Extent,
-    /// The time of the first measured change.
-    first_change: Option<Nanos>,
+    first_measured_change: Option<Nanos>,
     /// The finished rounds, including the warm-up.
     rounds_done: usize,
-    /// Whether no event of this round has timed out.
-    round_is_whole: bool,
+    round_has_all_events: bool,
     stage: Stage,
     startup: Startup,
     /// For each link, whether its event of this round is still awaited.
     awaited: Vec<bool>,
-    /// The number of links that still await their event.
     events_awaited: usize,
     /// The reads that are not answered yet, including those that are not sent yet.
     reads_pending: usize,
     last_event: Nanos,
     deadline: Nanos,
-    /// The links that must read the znode again.
-    to_reread: VecDeque<usize>,
+    links_to_reread: VecDeque<usize>,
     on_connected: &'a dyn Fn(),
     stop: Arc<AtomicBool>,
     /// From the set to each event, without the warm-up.
@@ -152,9 +147,9 @@ impl<'a> FanOut<'a> {
             rereads,
             path,
             extent,
-            first_change: None,
+            first_measured_change: None,
             rounds_done: 0,
-            round_is_whole: true,
+            round_has_all_events: true,
             stage: Stage::Connecting,
             startup: Startup::default(),
             awaited: Vec::new(),
@@ -162,7 +157,7 @@ impl<'a> FanOut<'a> {
             reads_pending: 0,
             last_event: 0,
             deadline: TIMEOUT,
-            to_reread: VecDeque::new(),
+            links_to_reread: VecDeque::new(),
             on_connected,
             stop,
             event_times: histogram(),
@@ -191,31 +186,29 @@ impl<'a> FanOut<'a> {
         };
         match self.watched {
             Watched::Data => {
-                link.request(now, spec(OpCode::SetData), |out| put_set(out, literal(path), VALUE))
+                link.request(now, spec(OpCode::SetData), |out| put_set(out, literal(path), CHANGED_DATA))
             }
             Watched::Children if creates_child => link.request(now, spec(OpCode::Create), |out| {
-                put_create(out, child, VALUE, Mode::Ephemeral);
+                put_create(out, child, CHANGED_DATA, Mode::Ephemeral);
             }),
             Watched::Children => link.request(now, spec(OpCode::Delete), |out| put_delete(out, child)),
         }
         self.stage = Stage::Waiting { set_at: now, answered: None };
         if !self.is_warming_up() {
-            self.first_change.get_or_insert(now);
+            self.first_measured_change.get_or_insert(now);
         }
         self.awaited.fill(true);
         self.events_awaited = self.awaited.len();
     }
 
-    /// Whether the round under way is not measured.
     fn is_warming_up(&self) -> bool {
         self.rounds_done < WARMUP_ROUNDS
     }
 
-    /// Whether the round that is over was the last.
-    fn was_last(&self, now: Nanos) -> bool {
+    fn has_reached_extent(&self, now: Nanos) -> bool {
         match self.extent {
             Extent::Rounds(rounds) => self.rounds_done >= WARMUP_ROUNDS + rounds,
-            Extent::Time(time) => now.saturating_sub(self.first_change.unwrap_or(now)) >= time,
+            Extent::Time(time) => now.saturating_sub(self.first_measured_change.unwrap_or(now)) >= time,
         }
     }
 
@@ -223,8 +216,8 @@ impl<'a> FanOut<'a> {
     fn time_out_events(&mut self, links: &Links) {
         for (index, awaited) in self.awaited.iter_mut().enumerate() {
             if std::mem::take(awaited) {
-                self.missing.note(links.all[index].session.id, &self.path);
-                self.to_reread.push_back(index);
+                self.missing.add(links.all[index].session.id, &self.path);
+                self.links_to_reread.push_back(index);
                 self.reads_pending += 1;
             }
         }
@@ -235,7 +228,7 @@ impl<'a> FanOut<'a> {
     }
 
     fn leave(&mut self, links: &mut Links, now: Nanos) -> Turn {
-        self.stage = Stage::Leaving;
+        self.stage = Stage::ClosingSessions;
         self.deadline = now + 10 * SECOND;
         links.close_all(now);
         Turn::Until(now)
@@ -245,26 +238,26 @@ impl<'a> FanOut<'a> {
 impl Load for FanOut<'_> {
     fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn {
         let all = links.all.len();
-        if now > self.deadline && self.stage != Stage::Leaving {
+        if now > self.deadline && self.stage != Stage::ClosingSessions {
             self.failure.get_or_insert_with(|| {
                 format!(
                     "timed out: {} of {all} connected, {} reads not answered, {} events awaited",
-                    self.startup.ready(),
+                    self.startup.open_sessions(),
                     self.reads_pending,
                     self.events_awaited
                 )
             });
         }
         let is_over = self.failure.is_some() || self.stop.load(Ordering::Relaxed);
-        if is_over && self.stage != Stage::Leaving {
+        if is_over && self.stage != Stage::ClosingSessions {
             return self.leave(links, now);
         }
         match self.stage {
             Stage::Connecting => {
-                links.connect_idle(..all);
+                links.connect_idle(all);
                 if let Some(why) = self.startup.failure(all, now) {
                     self.failure.get_or_insert(why);
-                } else if self.startup.ready() == all {
+                } else if self.startup.open_sessions() == all {
                     (self.on_connected)();
                     (self.awaited, self.reads_pending) = (vec![false; all], all);
                     for index in 0..all {
@@ -282,26 +275,26 @@ impl Load for FanOut<'_> {
             Stage::Waiting { set_at, answered } => {
                 let may_read = self.rereads == Rereads::AtOnce || self.events_awaited == 0;
                 for _ in 0..if may_read { READS_PER_TURN } else { 0 } {
-                    let Some(index) = self.to_reread.pop_front() else { break };
+                    let Some(index) = self.links_to_reread.pop_front() else { break };
                     self.read_and_watch(links.for_writing(index), now);
                 }
-                if may_read && !self.to_reread.is_empty() {
+                if may_read && !self.links_to_reread.is_empty() {
                     return Turn::Until(now);
                 }
                 if self.events_awaited > 0
                     && answered.is_some_and(|answered| now.saturating_sub(answered) > EVENT_TIMEOUT)
                 {
                     self.time_out_events(links);
-                    self.round_is_whole = false;
+                    self.round_has_all_events = false;
                     return Turn::Until(now);
                 }
                 if self.events_awaited == 0 && self.reads_pending == 0 {
                     // A round with a missing event is not measured, because its time is the timeout.
-                    if std::mem::replace(&mut self.round_is_whole, true) && !self.is_warming_up() {
-                        self.rounds.push(Round { last_event: self.last_event, last_data: now - set_at });
+                    if std::mem::replace(&mut self.round_has_all_events, true) && !self.is_warming_up() {
+                        self.rounds.push(Round { last_event: self.last_event, last_read: now - set_at });
                     }
                     self.rounds_done += 1;
-                    if self.was_last(now) {
+                    if self.has_reached_extent(now) {
                         return self.leave(links, now);
                     }
                     self.deadline = now + TIMEOUT;
@@ -310,8 +303,8 @@ impl Load for FanOut<'_> {
                     return Turn::Gather(now + BATCH_WINDOW);
                 }
             }
-            Stage::Leaving => {
-                if now > self.deadline || links.are_closed() {
+            Stage::ClosingSessions => {
+                if now > self.deadline || links.has_no_session() {
                     return Turn::Done;
                 }
             }
@@ -343,7 +336,7 @@ impl Load for FanOut<'_> {
     fn event(&mut self, link: &mut Link, _zxid: Zxid, _event: &WatcherEvent<'_>, now: Nanos) {
         if let Stage::Waiting { set_at, .. } = self.stage {
             // An event that arrives after its timeout has also consumed a watch, so its session reads again.
-            self.to_reread.push_back(link.index);
+            self.links_to_reread.push_back(link.index);
             self.reads_pending += 1;
             if std::mem::take(&mut self.awaited[link.index]) {
                 self.events_awaited -= 1;
@@ -356,7 +349,7 @@ impl Load for FanOut<'_> {
     }
 
     fn lost(&mut self, link: &mut Link, was_ready: bool, why: &Loss, _now: Nanos) {
-        if self.stage == Stage::Leaving {
+        if self.stage == Stage::ClosingSessions {
             link.phase = Phase::Idle;
             return;
         }

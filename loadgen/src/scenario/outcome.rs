@@ -7,8 +7,7 @@ use crate::{
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Name and version of the JSON's schema.
-const SCHEMA: &str = "loadgen-scenario/1";
+const JSON_SCHEMA: &str = "loadgen-scenario/1";
 
 /// The results of one scenario.
 #[derive(Debug, Default, Serialize)]
@@ -43,14 +42,14 @@ struct Distribution {
 impl ScenarioOutcome {
     /// `sessions` is 0 if each run has its own number.
     pub(super) fn new(scenario: &'static str, about: &'static str, sessions: usize) -> Self {
-        Self { schema: SCHEMA, scenario, about, sessions, ..Self::default() }
+        Self { schema: JSON_SCHEMA, scenario, about, sessions, ..Self::default() }
     }
 
-    pub(super) fn measurement(&mut self, name: &'static str, value: f64, unit: &'static str) {
+    pub(super) fn add_measurement(&mut self, name: &'static str, value: f64, unit: &'static str) {
         self.figures.push(Measurement { name, value, unit });
     }
 
-    pub(super) fn latency(&mut self, name: &'static str, histogram: &Histogram<u64>) {
+    pub(super) fn add_latency(&mut self, name: &'static str, histogram: &Histogram<u64>) {
         self.latencies.push(Distribution {
             name,
             count: histogram.len(),
@@ -59,7 +58,7 @@ impl ScenarioOutcome {
     }
 
     /// Adds a plain run. Any failed operation in it fails the scenario.
-    pub(super) fn run(&mut self, label: &str, report: Report) {
+    pub(super) fn add_run(&mut self, label: &str, report: Report) {
         for failure in &report.failures {
             let words =
                 format!("{label}: {} {} x {}", failure.operation, failure.name, show_count(failure.count));
@@ -68,8 +67,7 @@ impl ScenarioOutcome {
         self.runs.push((label.to_owned(), report));
     }
 
-    /// Adds descriptions of failures.
-    pub(super) fn fail(&mut self, failures: impl IntoIterator<Item = String>) {
+    pub(super) fn add_failures(&mut self, failures: impl IntoIterator<Item = String>) {
         self.failures.extend(failures);
     }
 

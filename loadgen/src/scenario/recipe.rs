@@ -25,8 +25,7 @@ use std::sync::{
 };
 use zkfast_wire::{OpCode, Zxid, jute::Decoder, watch::WatcherEvent};
 
-/// How often overdue events are looked for.
-const CHECK_EVERY: Nanos = 200 * MILLISECOND;
+const OVERDUE_CHECK_INTERVAL: Nanos = 200 * MILLISECOND;
 
 #[derive(Clone, Debug, Default)]
 struct Contender {
@@ -34,14 +33,13 @@ struct Contender {
     node: String,
     queued_at: Nanos,
     /// Its watch on the predecessor, until the event arrives.
-    watch: Option<Watch>,
+    watch: Option<PredecessorWatch>,
     /// Whether its getChildren is in flight.
     is_listing: bool,
 }
 
-/// A watch on a contender's predecessor.
 #[derive(Clone, Debug)]
-struct Watch {
+struct PredecessorWatch {
     /// Name of the node, without the parent.
     node: String,
     /// When the watch was set, or the predecessor was last seen to exist.
@@ -55,8 +53,7 @@ struct Watch {
 struct Group {
     /// When its last holder sent the release; 0 if nobody has yet.
     released_at: Nanos,
-    /// The node of its last holder.
-    last: String,
+    last_holder_node: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,7 +66,7 @@ enum Stage {
     Settling {
         until: Nanos,
     },
-    Leaving {
+    ClosingSessions {
         until: Nanos,
     },
 }
@@ -83,11 +80,10 @@ pub struct Recipe {
     startup: Startup,
     contenders: Vec<Contender>,
     groups: Vec<Group>,
-    to_queue: Vec<usize>,
+    links_to_queue: Vec<usize>,
     stop: Arc<AtomicBool>,
-    began: Nanos,
     /// The time for which the contenders ran.
-    pub ran: Nanos,
+    pub run_time: Nanos,
     /// The times from the create of a znode to the acquisition of the lock.
     pub waits: Histogram<u64>,
     /// The times from a release to the next acquisition.
@@ -111,10 +107,9 @@ impl Recipe {
             startup: Startup::default(),
             contenders: vec![Contender::default(); links],
             groups: vec![Group::default(); groups.max(1)],
-            to_queue: Vec::new(),
+            links_to_queue: Vec::new(),
             stop,
-            began: 0,
-            ran: 0,
+            run_time: 0,
             waits: histogram(),
             hand_overs: histogram(),
             overlaps: 0,
@@ -124,7 +119,6 @@ impl Recipe {
         }
     }
 
-    /// The parent of group `group`.
     pub(crate) fn group_path(root: &str, group: usize) -> String {
         format!("{root}/g{group:05}")
     }
@@ -162,7 +156,7 @@ impl Recipe {
             let node = std::mem::take(&mut watch.node);
             contender.watch = None;
             let parent = Self::group_path(&self.root, self.group_of(link.index));
-            self.missing.note(link.session.id, &format!("{parent}/{node}"));
+            self.missing.add(link.session.id, &format!("{parent}/{node}"));
         }
         if matches!(self.stage, Stage::Running { .. }) {
             self.decide(link, names, now);
@@ -189,7 +183,7 @@ impl Recipe {
         let parent = Self::group_path(&self.root, group);
         if let Some(predecessor) = predecessor {
             self.contenders[link.index].watch =
-                Some(Watch { node: predecessor.to_owned(), since: now, is_set: false });
+                Some(PredecessorWatch { node: predecessor.to_owned(), since: now, is_set: false });
             let path = format!("{parent}/{predecessor}");
             let spec = RequestSpec::new(OpCode::Exists, Operation::Watch, now);
             link.request(now, spec, |out| put_read(out, literal(&path), true));
@@ -197,13 +191,13 @@ impl Recipe {
         }
         let state = &mut self.groups[group];
         // Holders must follow in the order of their numbers. Otherwise two have held the lock together.
-        self.overlaps += u64::from(own <= state.last);
+        self.overlaps += u64::from(own <= state.last_holder_node);
         if state.released_at > 0 {
             self.hand_overs.saturating_record(now.saturating_sub(state.released_at).max(1));
         }
         self.waits.saturating_record(now.saturating_sub(self.contenders[link.index].queued_at).max(1));
         state.released_at = now;
-        state.last.clone_from(&own);
+        state.last_holder_node.clone_from(&own);
         let path = format!("{parent}/{own}");
         let spec = RequestSpec::new(OpCode::Delete, Operation::Delete, now);
         link.request(now, spec, |out| put_delete(out, literal(&path)));
@@ -216,31 +210,31 @@ impl Load for Recipe {
         match self.stage {
             Stage::Connecting if stopped => {
                 links.close_all(now);
-                self.stage = Stage::Leaving { until: now + 10 * SECOND };
+                self.stage = Stage::ClosingSessions { until: now + 10 * SECOND };
             }
             Stage::Connecting => {
-                links.connect_idle(..links.all.len());
-                if self.startup.ready() == links.all.len() {
+                links.connect_idle(links.all.len());
+                if self.startup.open_sessions() == links.all.len() {
                     self.stage = Stage::Running { until: now + self.duration };
-                    self.began = now;
-                    self.to_queue = (0..links.all.len()).collect();
+                    self.links_to_queue = (0..links.all.len()).collect();
                 } else if let Some(why) = self.startup.failure(links.all.len(), now) {
                     self.failures.push(why);
                     return Turn::Done;
                 }
             }
             Stage::Running { until } => {
-                while let Some(index) = self.to_queue.pop() {
+                while let Some(index) = self.links_to_queue.pop() {
                     if links.all[index].is_ready() {
                         self.queue(links.for_writing(index), now);
                     }
                 }
                 if now >= self.next_check {
-                    self.next_check = now + CHECK_EVERY;
+                    self.next_check = now + OVERDUE_CHECK_INTERVAL;
                     self.recheck_waiters(links, EVENT_TIMEOUT, now);
                 }
                 if now >= until || stopped {
-                    self.ran = now - self.began;
+                    let began = until - self.duration;
+                    self.run_time = now - began;
                     self.stage = Stage::Settling { until: now + EVENT_TIMEOUT };
                     self.recheck_waiters(links, 0, now);
                 }
@@ -249,11 +243,11 @@ impl Load for Recipe {
                 let is_listing = |contender: &Contender| contender.is_listing;
                 if now >= until || !self.contenders.iter().any(is_listing) {
                     links.close_all(now);
-                    self.stage = Stage::Leaving { until: now + 10 * SECOND };
+                    self.stage = Stage::ClosingSessions { until: now + 10 * SECOND };
                 }
             }
-            Stage::Leaving { until } => {
-                if now >= until || links.are_closed() {
+            Stage::ClosingSessions { until } => {
+                if now >= until || links.has_no_session() {
                     return Turn::Done;
                 }
             }
@@ -264,7 +258,7 @@ impl Load for Recipe {
     fn ready(&mut self, link: &mut Link, now: Nanos) {
         self.startup.connected(now);
         if matches!(self.stage, Stage::Running { .. }) {
-            self.to_queue.push(link.index);
+            self.links_to_queue.push(link.index);
         }
     }
 
@@ -273,7 +267,7 @@ impl Load for Recipe {
             link.phase = Phase::Idle;
             return;
         }
-        if matches!(self.stage, Stage::Leaving { .. }) {
+        if matches!(self.stage, Stage::ClosingSessions { .. }) {
             return;
         }
         let is_running = matches!(self.stage, Stage::Running { .. });
@@ -327,7 +321,7 @@ impl Load for Recipe {
 
     fn lost(&mut self, link: &mut Link, was_ready: bool, why: &Loss, _now: Nanos) {
         self.startup.lost(was_ready, why);
-        if matches!(self.stage, Stage::Leaving { .. }) {
+        if matches!(self.stage, Stage::ClosingSessions { .. }) {
             link.phase = Phase::Idle;
         } else if was_ready {
             self.failures.push(why.description().into_owned());

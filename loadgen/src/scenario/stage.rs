@@ -87,22 +87,22 @@ impl ScenarioRun<'_> {
         let (path, stop) = (self.root.clone(), self.stop.clone());
         let load = FanOut::new(path, watched, rereads, extent, &on_connected, stop);
         let load = self.engine(SESSION_TIMEOUT_MS, load)?.run()?;
-        outcome.fail(load.failure);
-        outcome.fail(load.missing.failure());
+        outcome.add_failures(load.failure);
+        outcome.add_failures(load.missing.failure());
         if load.rounds.is_empty() {
             return Ok(());
         }
-        outcome.measurement("rounds", load.rounds.len() as f64, "");
-        outcome.latency("from the change to an event", &load.event_times);
+        outcome.add_measurement("rounds", load.rounds.len() as f64, "");
+        outcome.add_latency("from the change to an event", &load.event_times);
         let (mut last_events, mut last_reads) = (histogram(), histogram());
         for round in &load.rounds {
             last_events.saturating_record(round.last_event.max(1));
-            last_reads.saturating_record(round.last_data.max(1));
+            last_reads.saturating_record(round.last_read.max(1));
         }
-        outcome.latency("from the change to the last event", &last_events);
-        outcome.latency("from the change until all have read it", &last_reads);
+        outcome.add_latency("from the change to the last event", &last_events);
+        outcome.add_latency("from the change until all have read it", &last_reads);
         let connects = self.sessions as f64 / connect_time.get().as_secs_f64();
-        outcome.measurement("sessions opened", connects, "a second");
+        outcome.add_measurement("sessions opened", connects, "a second");
         Ok(())
     }
 
@@ -119,33 +119,33 @@ impl ScenarioRun<'_> {
         let duration = nanos(self.arguments.duration);
         let load = Recipe::new(self.root.clone(), self.sessions, groups, duration, self.stop.clone());
         let load = self.engine(SESSION_TIMEOUT_MS, load)?.run()?;
-        let seconds = load.ran.max(1) as f64 / SECOND as f64;
-        outcome.latency("from the wish to the hold", &load.waits);
-        outcome.latency("from the release to the next hold", &load.hand_overs);
-        outcome.measurement("held", load.waits.len() as f64 / seconds, "times a second");
+        let seconds = load.run_time.max(1) as f64 / SECOND as f64;
+        outcome.add_latency("from the wish to the hold", &load.waits);
+        outcome.add_latency("from the release to the next hold", &load.hand_overs);
+        outcome.add_measurement("held", load.waits.len() as f64 / seconds, "times a second");
         if load.overlaps > 0 {
-            outcome.fail([format!("two held one lock at the same time, {} times", load.overlaps)]);
+            outcome.add_failures([format!("two held one lock at the same time, {} times", load.overlaps)]);
         }
-        outcome.fail(load.missing.failure());
-        outcome.fail(load.failures);
+        outcome.add_failures(load.missing.failure());
+        outcome.add_failures(load.failures);
         Ok(())
     }
 
     pub(super) fn reconnect(&self, outcome: &mut ScenarioOutcome) -> anyhow::Result<()> {
-        let mut engine = self
-            .engine(SESSION_TIMEOUT_MS, Storm::new(self.sessions, Aftermath::Reconnect, self.stop.clone()))?;
+        let mut engine =
+            self.engine(SESSION_TIMEOUT_MS, Storm::new(Aftermath::Reconnect, self.stop.clone()))?;
         engine.connecting_limit = usize::MAX;
         let load = engine.run()?;
-        if !load.returns.is_empty() {
-            outcome.latency("from the cut to the return of a session", &load.returns);
+        if !load.reconnect_times.is_empty() {
+            outcome.add_latency("from the cut to the return of a session", &load.reconnect_times);
         }
         if load.failure.is_none() && !self.stop.load(Ordering::Relaxed) {
-            outcome.measurement("all were back after", load.returns.max() as f64 / 1e6, "ms");
+            outcome.add_measurement("all were back after", load.reconnect_times.max() as f64 / 1e6, "ms");
         }
         if load.expired > 0 {
-            outcome.fail([format!("{} sessions were lost", load.expired)]);
+            outcome.add_failures([format!("{} sessions were lost", load.expired)]);
         }
-        outcome.fail(load.failure);
+        outcome.add_failures(load.failure);
         Ok(())
     }
 
@@ -157,8 +157,8 @@ impl ScenarioRun<'_> {
         /// The shortest session timeout that Apache allows with its default tick of 2 s.
         const TIMEOUT_MS: i32 = 4_000;
         let aftermath = Aftermath::Abandon { parent: self.root.clone() };
-        let load = self.engine(TIMEOUT_MS, Storm::new(self.sessions, aftermath, self.stop.clone()))?.run()?;
-        outcome.fail(load.failure);
+        let load = self.engine(TIMEOUT_MS, Storm::new(aftermath, self.stop.clone()))?.run()?;
+        outcome.add_failures(load.failure);
         if self.stop.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -183,14 +183,15 @@ impl ScenarioRun<'_> {
         });
         let line = "-c 16 --writes 500/s";
         let report = plain_run(line, self.arguments, self.stop, watcher)?;
-        outcome.run("the others", report);
+        outcome.add_run("the others", report);
         match expiry_watcher.join().map_err(|_| anyhow!("the thread that counts panicked"))?? {
             Some((first, last)) => {
-                outcome.measurement("the first expired after", first.as_secs_f64(), "s");
-                outcome.measurement("the last expired after", last.as_secs_f64(), "s");
+                outcome.add_measurement("the first expired after", first.as_secs_f64(), "s");
+                outcome.add_measurement("the last expired after", last.as_secs_f64(), "s");
             }
             None if self.stop.load(Ordering::Relaxed) => {}
-            None => outcome.fail(["ephemeral nodes of dead sessions were there after a minute".to_owned()]),
+            None => outcome
+                .add_failures(["ephemeral nodes of dead sessions were there after a minute".to_owned()]),
         }
         Ok(())
     }

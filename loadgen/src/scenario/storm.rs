@@ -38,10 +38,9 @@ enum Stage {
     Connecting,
     CreatingEphemerals,
     Reconnecting { cut_at: Nanos },
-    Leaving { until: Nanos },
+    ClosingSessions { until: Nanos },
 }
 
-/// The storm over all links.
 #[derive(Debug)]
 pub(crate) struct Storm {
     aftermath: Aftermath,
@@ -51,7 +50,7 @@ pub(crate) struct Storm {
     ephemerals: usize,
     stop: Arc<AtomicBool>,
     /// From the cut to each session's return.
-    pub(crate) returns: Histogram<u64>,
+    pub(crate) reconnect_times: Histogram<u64>,
     /// The links that got a new session when they reconnected.
     pub(crate) expired: u64,
     /// The reason why the storm ended early.
@@ -59,16 +58,16 @@ pub(crate) struct Storm {
 }
 
 impl Storm {
-    /// A storm over `links` sessions, which end in an orderly way if `stop` is set.
-    pub(crate) fn new(links: usize, aftermath: Aftermath, stop: Arc<AtomicBool>) -> Self {
+    /// The sessions end in an orderly way if `stop` is set.
+    pub(crate) fn new(aftermath: Aftermath, stop: Arc<AtomicBool>) -> Self {
         Self {
             aftermath,
             stage: Stage::Connecting,
-            ids_before_cut: vec![SessionId(0); links],
+            ids_before_cut: Vec::new(),
             startup: Startup::default(),
             ephemerals: 0,
             stop,
-            returns: histogram(),
+            reconnect_times: histogram(),
             expired: 0,
             failure: None,
         }
@@ -77,27 +76,25 @@ impl Storm {
     fn cut(&mut self, links: &mut Links, now: Nanos) {
         self.startup = Startup::default();
         self.stage = Stage::Reconnecting { cut_at: now };
-        for index in 0..links.all.len() {
-            self.ids_before_cut[index] = links.all[index].session.id;
-            links.cut(index);
-        }
-        links.connect_idle(..links.all.len());
+        self.ids_before_cut = links.all.iter().map(|link| link.session.id).collect();
+        links.cut_all();
+        links.connect_idle(links.all.len());
     }
 }
 
 impl Load for Storm {
     fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn {
         let all = links.all.len();
-        if self.stop.load(Ordering::Relaxed) && !matches!(self.stage, Stage::Leaving { .. }) {
+        if self.stop.load(Ordering::Relaxed) && !matches!(self.stage, Stage::ClosingSessions { .. }) {
             links.close_all(now);
-            self.stage = Stage::Leaving { until: now + 10 * SECOND };
+            self.stage = Stage::ClosingSessions { until: now + 10 * SECOND };
         }
         match self.stage {
             Stage::Connecting => {
-                links.connect_idle(..all);
+                links.connect_idle(all);
                 if let Some(why) = self.startup.failure(all, now) {
                     self.failure.get_or_insert(why);
-                } else if self.startup.ready() == all {
+                } else if self.startup.open_sessions() == all {
                     match self.aftermath.clone() {
                         Aftermath::Reconnect => self.cut(links, now),
                         Aftermath::Abandon { parent } => {
@@ -115,26 +112,23 @@ impl Load for Storm {
             }
             Stage::CreatingEphemerals if self.ephemerals == all => {
                 // Drop the sockets without closeSession, as when a client's machine dies.
-                for index in 0..all {
-                    links.cut(index);
-                }
+                links.cut_all();
                 return Turn::Done;
             }
-            Stage::CreatingEphemerals => {}
-            Stage::Reconnecting { .. } if self.startup.ready() == all => {
+            Stage::Reconnecting { .. } if self.startup.open_sessions() == all => {
                 links.close_all(now);
-                self.stage = Stage::Leaving { until: now + 10 * SECOND };
+                self.stage = Stage::ClosingSessions { until: now + 10 * SECOND };
             }
-            Stage::Reconnecting { .. } => {}
-            Stage::Leaving { until } => {
-                if now > until || links.are_closed() {
+            Stage::CreatingEphemerals | Stage::Reconnecting { .. } => {}
+            Stage::ClosingSessions { until } => {
+                if now > until || links.has_no_session() {
                     return Turn::Done;
                 }
             }
         }
         if now > TIMEOUT {
             self.failure.get_or_insert_with(|| {
-                format!("timed out: {} of {all} sessions are up", self.startup.ready())
+                format!("timed out: {} of {all} sessions are up", self.startup.open_sessions())
             });
         }
         match self.failure {
@@ -146,7 +140,7 @@ impl Load for Storm {
     fn ready(&mut self, link: &mut Link, now: Nanos) {
         self.startup.connected(now);
         if let Stage::Reconnecting { cut_at } = self.stage {
-            self.returns.saturating_record((now - cut_at).max(1));
+            self.reconnect_times.saturating_record((now - cut_at).max(1));
             self.expired += u64::from(link.session.id != self.ids_before_cut[link.index]);
         }
     }
@@ -155,7 +149,7 @@ impl Load for Storm {
         match request.operation {
             Operation::Session => link.phase = Phase::Idle,
             Operation::Ephemeral if reply.code.is_ok() => self.ephemerals += 1,
-            _ if matches!(self.stage, Stage::Leaving { .. }) => {}
+            _ if matches!(self.stage, Stage::ClosingSessions { .. }) => {}
             operation => {
                 self.failure.get_or_insert(format!("{} was refused: {}", operation.name(), reply.code));
             }
@@ -163,7 +157,7 @@ impl Load for Storm {
     }
 
     fn lost(&mut self, link: &mut Link, was_ready: bool, why: &Loss, _now: Nanos) {
-        if matches!(self.stage, Stage::Leaving { .. }) {
+        if matches!(self.stage, Stage::ClosingSessions { .. }) {
             link.phase = Phase::Idle;
         } else {
             self.startup.lost(was_ready, why);

@@ -78,7 +78,7 @@ fn local_process(owner: &str) -> Option<u32> {
 }
 
 /// Fails if another generator is using `root`. Deletes the claim of a dead generator on this host.
-pub fn check(client: &mut Client, root: &str) -> anyhow::Result<()> {
+pub fn ensure_root_is_free(client: &mut Client, root: &str) -> anyhow::Result<()> {
     let path = path(root);
     let Some((data, _)) = client.get(&path)? else { return Ok(()) };
     let owner = String::from_utf8_lossy(&data);

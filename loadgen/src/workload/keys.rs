@@ -36,7 +36,6 @@ pub(crate) fn popularity(text: &str) -> Result<Popularity, String> {
     }
 }
 
-/// The largest `--depth`.
 pub(crate) const DEPTH_LIMIT: u32 = 8;
 /// The children of each inner znode of a deep tree.
 const FANOUT: u64 = 16;
@@ -111,14 +110,13 @@ pub(crate) fn put_digits(value: u64, digits: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&text[at.min(text.len() - digits)..]);
 }
 
-/// Chooses keys by their popularity.
 #[derive(Clone, Debug)]
-pub(crate) struct Chooser {
+pub(crate) struct KeyChooser {
     count: u64,
     zipf: Option<Zipf>,
 }
 
-impl Chooser {
+impl KeyChooser {
     pub(crate) fn new(count: u64, popularity: Popularity) -> Self {
         assert!(count > 0, "a load needs a key to choose");
         let zipf = match popularity {
@@ -216,7 +214,7 @@ mod tests {
     #[test]
     fn zipf_frequencies_follow_the_law() {
         for exponent in [0.5, 0.99, 1.0, 1.5] {
-            let chooser = Chooser::new(1000, Popularity::Zipf { exponent });
+            let chooser = KeyChooser::new(1000, Popularity::Zipf { exponent });
             let mut random = fastrand::Rng::with_seed(7);
             let mut seen = vec![0_u64; 1000];
             let draws = 200_000;

@@ -5,7 +5,7 @@ use crate::{
     units::ByteRange,
     workload::{
         claim,
-        mix::{Plan, cycles_of},
+        mix::{Plan, max_watch_cycles_per_link},
         operation::{Mode, Operation, literal, put_create, put_read, put_set},
         paths::put_watched_path,
     },
@@ -26,14 +26,14 @@ const NODES_AT_ONCE: u64 = 10_000;
 
 /// Creates the root of a load and its ancestors, or takes over the root of an earlier load. Fails if the root
 /// was not created by loadgen, or another generator is using it.
-pub fn own(client: &mut Client, root: &str) -> anyhow::Result<()> {
+pub fn ensure_root(client: &mut Client, root: &str) -> anyhow::Result<()> {
     for (at, _) in root.match_indices('/').skip(1) {
         client.ensure_node(&root[..at])?;
     }
     match client.call(OpCode::Create, |out| put_create(out, literal(root), MARK, Mode::Persistent))?.0 {
         ErrorCode::OK => Ok(()),
         ErrorCode::NODE_EXISTS if client.get(root)?.is_none_or(|(data, _)| data == MARK) => {
-            claim::check(client, root)
+            claim::ensure_root_is_free(client, root)
         }
         ErrorCode::NODE_EXISTS => bail!(
             "{root} is there and was not made by loadgen, which would delete it at the end; name a node of its own \
@@ -45,11 +45,11 @@ pub fn own(client: &mut Client, root: &str) -> anyhow::Result<()> {
 
 /// Deletes the root of a load with its descendants. Fails if the root was not created by loadgen, or another
 /// generator is using it.
-pub fn remove(client: &mut Client, root: &str) -> anyhow::Result<()> {
+pub fn remove_root(client: &mut Client, root: &str) -> anyhow::Result<()> {
     match client.get(root)? {
         None => Ok(()),
         Some((data, _)) if data == MARK => {
-            claim::check(client, root)?;
+            claim::ensure_root_is_free(client, root)?;
             client.delete_tree(root)
         }
         Some(_) => bail!("{root} was not made by loadgen and is left as it is"),
@@ -65,9 +65,9 @@ pub fn prepare(
     list_children: u64,
     stop: &AtomicBool,
 ) -> anyhow::Result<()> {
-    own(client, &plan.root)?;
+    ensure_root(client, &plan.root)?;
     ensure_all(client, &plan.keys.directories())?;
-    let values = Values { renews: plan.verify, ..Values::new(plan.values, plan.seed) };
+    let values = Values { sets_existing_znodes: plan.verify, ..Values::new(plan.values, plan.seed) };
     let uses = |operations: &[Operation]| operations.iter().any(|operation| plan.pace.has(*operation));
     if uses(&[Operation::Set, Operation::Get, Operation::Exists, Operation::Multi]) {
         create_all(client, plan.keys.count, |key, out| plan.keys.put(key, out), &values, stop)?;
@@ -88,7 +88,7 @@ pub fn prepare(
         }
     }
     if uses(&[Operation::Watch]) {
-        let cycles = cycles_of(plan) as u64;
+        let cycles = max_watch_cycles_per_link(plan) as u64;
         let path = |at, out: &mut Vec<u8>| put_watched_path(&plan.root, at / cycles, at % cycles, out);
         create_all(client, plan.connections as u64 * cycles, path, &values, stop)?;
     }
@@ -118,7 +118,7 @@ fn ensure_all(client: &mut Client, paths: &[String]) -> anyhow::Result<()> {
 }
 
 /// The byte that fills the initial values.
-pub(crate) const FIRST_BYTE: u8 = b'.';
+pub(crate) const FILLER_BYTE: u8 = b'.';
 
 /// The initial values of the znodes. The size of each follows from the seed and the znode's number.
 #[derive(Debug)]
@@ -127,13 +127,13 @@ pub struct Values {
     seed: u64,
     bytes: Vec<u8>,
     /// Whether existing znodes are always set, for a run that must know every value.
-    renews: bool,
+    sets_existing_znodes: bool,
 }
 
 impl Values {
     /// Values of the sizes of `range`.
     pub fn new(range: ByteRange, seed: u64) -> Self {
-        Self { range, seed, bytes: vec![FIRST_BYTE; range.most], renews: false }
+        Self { range, seed, bytes: vec![FILLER_BYTE; range.most], sets_existing_znodes: false }
     }
 
     /// The value of node `number`.
@@ -155,61 +155,56 @@ pub fn create_all(
         if stop.load(Ordering::Relaxed) {
             return Ok(());
         }
-        create_some(client, from..count.min(from + NODES_AT_ONCE), &path, values)?;
+        let refused = create_some(client, from..count.min(from + NODES_AT_ONCE), &path, values)
+            .context("the connection was lost while the nodes were laid out")?;
+        if let Some((number, code)) = refused {
+            let mut name = Vec::new();
+            path(number, &mut name);
+            bail!("the server refuses to write {}: {code}", String::from_utf8_lossy(&name));
+        }
     }
     Ok(())
 }
 
-/// Creates these znodes, and sets those that exist with a wrong value.
+/// Creates these znodes, and sets those that exist with a wrong value. Returns the number and the error code
+/// of a znode that the server has refused, if there is one.
 fn create_some(
     client: &mut Client,
     numbers: Range<u64>,
     path: &impl Fn(u64, &mut Vec<u8>),
     values: &Values,
-) -> anyhow::Result<()> {
-    const LOST: &str = "the connection was lost while the nodes were laid out";
+) -> anyhow::Result<Option<(u64, ErrorCode)>> {
     let (mut refused, mut existing, mut outdated) = (None, Vec::new(), Vec::new());
-    client
-        .pipeline(
-            numbers,
-            OpCode::Create,
-            |number, out| put_create(out, |out| path(number, out), values.of(number), Mode::Persistent),
-            |number, code, _| match code {
-                ErrorCode::OK => {}
-                ErrorCode::NODE_EXISTS => existing.push(number),
-                code => refused = Some((number, code)),
-            },
-        )
-        .context(LOST)?;
-    client
-        .pipeline(
-            existing,
-            OpCode::Exists,
-            |number, out| put_read(out, |out| path(number, out), false),
-            |number, _, body| {
-                let size = Stat::decode(&mut Decoder::new(body)).map_or(-1, |stat| stat.data_length);
-                if values.renews || usize::try_from(size) != Ok(values.of(number).len()) {
-                    outdated.push(number);
-                }
-            },
-        )
-        .context(LOST)?;
-    client
-        .pipeline(
-            outdated,
-            OpCode::SetData,
-            |number, out| put_set(out, |out| path(number, out), values.of(number)),
-            |number, code, _| {
-                if !code.is_ok() {
-                    refused = Some((number, code));
-                }
-            },
-        )
-        .context(LOST)?;
-    if let Some((number, code)) = refused {
-        let mut name = Vec::new();
-        path(number, &mut name);
-        bail!("the server refuses to write {}: {code}", String::from_utf8_lossy(&name));
-    }
-    Ok(())
+    client.pipeline(
+        numbers,
+        OpCode::Create,
+        |number, out| put_create(out, |out| path(number, out), values.of(number), Mode::Persistent),
+        |number, code, _| match code {
+            ErrorCode::OK => {}
+            ErrorCode::NODE_EXISTS => existing.push(number),
+            code => refused = Some((number, code)),
+        },
+    )?;
+    client.pipeline(
+        existing,
+        OpCode::Exists,
+        |number, out| put_read(out, |out| path(number, out), false),
+        |number, _, body| {
+            let size = Stat::decode(&mut Decoder::new(body)).map_or(-1, |stat| stat.data_length);
+            if values.sets_existing_znodes || usize::try_from(size) != Ok(values.of(number).len()) {
+                outdated.push(number);
+            }
+        },
+    )?;
+    client.pipeline(
+        outdated,
+        OpCode::SetData,
+        |number, out| put_set(out, |out| path(number, out), values.of(number)),
+        |number, code, _| {
+            if !code.is_ok() {
+                refused = Some((number, code));
+            }
+        },
+    )?;
+    Ok(refused)
 }

@@ -5,33 +5,31 @@ use zkfast_wire::SessionId;
 
 /// An event counts as missing this long after the reply to its change. A lagging server may need seconds.
 pub(crate) const EVENT_TIMEOUT: Nanos = 5 * SECOND;
-/// The most missing events that the failure message lists.
-const NAMED_LIMIT: usize = 5;
+const EXAMPLES_MAX: usize = 5;
 
-/// The missing events of one load.
 #[derive(Clone, Debug, Default)]
 pub struct MissingEvents {
     count: u64,
-    named: Vec<String>,
+    examples: Vec<String>,
 }
 
 impl MissingEvents {
     /// Counts the missing event of the watch that `session` has set on `path`.
-    pub fn note(&mut self, session: SessionId, path: &str) {
+    pub fn add(&mut self, session: SessionId, path: &str) {
         self.count += 1;
-        if self.named.len() < NAMED_LIMIT {
-            self.named.push(format!("session {session}, watch on {path}"));
+        if self.examples.len() < EXAMPLES_MAX {
+            self.examples.push(format!("session {session}, watch on {path}"));
         }
     }
 
     /// The failure message, if any event is missing.
     pub fn failure(&self) -> Option<String> {
         (self.count > 0).then(|| {
-            let more = if self.count > self.named.len() as u64 { "; ..." } else { "" };
+            let more = if self.count > self.examples.len() as u64 { "; ..." } else { "" };
             format!(
                 "{} watch event(s) never came (the change was done, and the watch was left before it): {}{more}",
                 self.count,
-                self.named.join("; ")
+                self.examples.join("; ")
             )
         })
     }
@@ -45,7 +43,7 @@ mod tests {
     fn the_first_are_named_and_all_are_counted() {
         let mut missing = MissingEvents::default();
         assert_eq!(missing.failure(), None);
-        (0..7).for_each(|at| missing.note(SessionId(at + 16), "/n"));
+        (0..7).for_each(|at| missing.add(SessionId(at + 16), "/n"));
         let words = missing.failure().unwrap();
         assert!(
             words.starts_with("7 watch event(s)") && words.contains("session 0x10, watch on /n"),

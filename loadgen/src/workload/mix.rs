@@ -16,7 +16,6 @@ pub struct Mix {
 }
 
 impl Mix {
-    /// One operation only.
     pub(crate) fn only(operation: Operation) -> Self {
         Self { parts: vec![(operation, 1.0)], total: 1.0 }
     }
@@ -26,8 +25,7 @@ impl Mix {
         &self.parts
     }
 
-    /// Whether the mix includes the operation.
-    pub fn has(&self, operation: Operation) -> bool {
+    pub(crate) fn has(&self, operation: Operation) -> bool {
         self.parts.iter().any(|(part, _)| *part == operation)
     }
 
@@ -150,8 +148,7 @@ const CYCLES_LIMIT: usize = 100;
 /// The most watch cycles in progress on one connection of an open loop.
 const CYCLES_OF_OPEN_LOOP: usize = 16;
 
-/// Watch cycles that a connection may have under way.
-pub(crate) fn cycles_of(plan: &Plan) -> usize {
+pub(crate) fn max_watch_cycles_per_link(plan: &Plan) -> usize {
     match &plan.pace {
         _ if !plan.pace.has(Operation::Watch) => 0,
         Pace::Closed { in_flight, .. } => (*in_flight).min(CYCLES_LIMIT),

@@ -68,8 +68,6 @@ operations! {
 }
 
 impl Operation {
-    pub(crate) const COUNT: usize = Self::ALL.len();
-
     /// The operation of this name, if it may appear in a mix.
     pub(crate) fn in_mix(name: &str) -> Option<Self> {
         let is_internal = |operation| matches!(operation, Self::Event | Self::Check | Self::Claim);
@@ -115,7 +113,7 @@ pub fn literal(path: &str) -> impl Fn(&mut Vec<u8>) {
 pub fn put_create(out: &mut Vec<u8>, path: impl FnOnce(&mut Vec<u8>), data: &[u8], mode: Mode) {
     put_path(out, path);
     put_buffer(out, Some(data));
-    out.put_i32(1);
+    out.put_i32(1); // The number of ACL entries.
     Acl::OPEN.encode(out);
     out.put_i32(mode as i32);
 }

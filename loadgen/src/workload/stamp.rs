@@ -5,7 +5,6 @@
 
 /// Bits of a stamp for the number of the write; enough for 95 hours at 200,000 a second.
 const NUMBER_BITS: u32 = 36;
-/// Bits for the core.
 const CORE_BITS: u32 = 8;
 
 /// Names one write of a run: its number, its core and the length of its value.
@@ -20,8 +19,7 @@ impl Stamp {
         Self((bytes as u64) << (NUMBER_BITS + CORE_BITS) | core << NUMBER_BITS | number)
     }
 
-    /// Length of the value.
-    pub fn bytes(self) -> usize {
+    pub fn value_bytes(self) -> usize {
         (self.0 >> (NUMBER_BITS + CORE_BITS)) as usize
     }
 
@@ -42,7 +40,6 @@ impl Stamp {
     }
 }
 
-/// The random number generator of a core.
 pub(crate) fn core_random(seed: u64, core: usize) -> fastrand::Rng {
     fastrand::Rng::with_seed(seed.wrapping_add((core as u64).wrapping_mul(0x9E37_79B9)))
 }
@@ -67,7 +64,7 @@ impl Expectation {
 
     /// The value of a write; `None` if no core of this run has written it.
     pub fn value(&self, stamp: Stamp) -> Option<Vec<u8>> {
-        let mut value = self.templates.get(stamp.core())?.get(..stamp.bytes())?.to_vec();
+        let mut value = self.templates.get(stamp.core())?.get(..stamp.value_bytes())?.to_vec();
         stamp.write(&mut value);
         Some(value)
     }

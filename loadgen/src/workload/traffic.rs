@@ -19,7 +19,7 @@ use crate::{
         record::{Measured, Recorder, Window},
     },
     workload::{
-        keys::Chooser,
+        keys::KeyChooser,
         mix::{Pace, Plan},
         operation::Operation,
         stamp::{self, Expectation},
@@ -43,8 +43,7 @@ mod watching;
 use arrivals::Schedule;
 use watching::{WATCHED_FROM, Watches};
 
-/// How long sessions may take to be closed at the end.
-const LEAVE_TIMEOUT: Nanos = 5 * SECOND;
+const CLOSE_TIMEOUT: Nanos = 5 * SECOND;
 
 /// Bytes of requests, of all connections together, that may wait for space in the sockets.
 const UNSENT_BYTES_LIMIT: usize = 128 << 20;
@@ -53,9 +52,8 @@ const UNSENT_BYTES_EACH: usize = 64 << 10;
 /// The failure name for the requests that a closed loop cannot send.
 const NO_CONNECTION: &str = "no connection";
 
-/// The state that the cores of a run share.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedByCores {
     pub cores: usize,
     /// Cores whose connections are all up.
     pub ready: AtomicUsize,
@@ -68,7 +66,7 @@ pub(crate) struct Shared {
     pub(crate) presence: Presence,
 }
 
-impl Shared {
+impl SharedByCores {
     pub fn new(cores: usize, stop: Arc<AtomicBool>) -> Self {
         Self {
             cores,
@@ -80,7 +78,6 @@ impl Shared {
         }
     }
 
-    /// Ends the run with a reason.
     pub fn fail(&self, why: String) {
         self.failure.lock().expect("nobody panics with it").get_or_insert(why);
         self.stop.store(true, Ordering::Relaxed);
@@ -113,23 +110,23 @@ enum Stage {
     Connecting,
     /// The other cores still open their sessions.
     Waiting,
-    /// Requests are sent.
     Running,
     /// No more requests; replies come in.
-    Draining { until: Nanos },
-    /// Sessions are closed.
-    Leaving { until: Nanos },
+    Draining {
+        until: Nanos,
+    },
+    ClosingSessions {
+        until: Nanos,
+    },
 }
 
-/// The load's state for one link.
 #[derive(Clone, Copy, Debug, Default)]
 struct LinkState {
     /// Nodes created so far; also the number of the next one.
     created: u64,
     /// Nodes deleted so far; the oldest goes first.
     deleted: u64,
-    /// Whether its ephemeral node exists.
-    ephemeral: bool,
+    has_ephemeral: bool,
     /// Ephemeral nodes created so far; the number of the newest.
     ephemerals: u64,
     /// The `churn` operations so far. They alternately create and delete a child of the listed znode.
@@ -167,7 +164,7 @@ enum Deferred {
 #[derive(Debug)]
 pub(crate) struct Traffic {
     plan: Arc<Plan>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedByCores>,
     phases: Phases,
     stage: Stage,
     /// Chooses keys, value sizes, and the operations of a closed loop.
@@ -175,7 +172,7 @@ pub(crate) struct Traffic {
     /// Chooses the value sizes of watch cycles. Their order depends on the server, so they must not disturb
     /// `random`.
     random_of_cycles: fastrand::Rng,
-    chooser: Chooser,
+    chooser: KeyChooser,
     schedule: Schedule,
     core: usize,
     /// The first so many links carry requests. The others open and close sessions for the operation
@@ -186,16 +183,15 @@ pub(crate) struct Traffic {
     startup: Startup,
     /// Bytes that may wait for space in the socket of a connection before it gets no more requests.
     unsent_limit: usize,
-    /// Whether the measured part has begun.
-    counting: bool,
+    is_measuring: bool,
     in_flight: u64,
-    cursor: usize,
-    churn_cursor: usize,
+    next_regular_link: usize,
+    next_session_link: usize,
     /// Whether a due request could not be sent. Lateness is then the server's fault, not the generator's.
-    blocked: bool,
+    is_blocked: bool,
+    /// The template of the values, with the stamp of the latest write at its start.
     value: Vec<u8>,
-    /// Values written so far.
-    written: u64,
+    values_written: u64,
     watches: Watches,
     /// The `session` operations of a closed loop that wait for an idle link: the choosing link, and the time.
     waiting_sessions: VecDeque<(usize, Nanos)>,
@@ -207,7 +203,7 @@ impl Traffic {
     /// The share of core `core`: its first `regular` links carry requests, the rest open and close sessions.
     pub fn new(
         plan: Arc<Plan>,
-        shared: Arc<Shared>,
+        shared: Arc<SharedByCores>,
         phases: Phases,
         core: usize,
         regular: usize,
@@ -218,7 +214,7 @@ impl Traffic {
         let cores = shared.cores;
         let value = stamp::template(plan.seed, core, plan.values.most);
         Self {
-            chooser: Chooser::new(plan.keys.count, plan.popularity),
+            chooser: KeyChooser::new(plan.keys.count, plan.popularity),
             witness: plan
                 .verify
                 .then(|| Box::new(Witness::of(Expectation::new(plan.seed, cores, plan.values.most)))),
@@ -234,14 +230,14 @@ impl Traffic {
             deferred: Vec::new(),
             startup: Startup::default(),
             unsent_limit: (UNSENT_BYTES_LIMIT / (cores * regular).max(1)).max(UNSENT_BYTES_EACH),
-            counting: false,
+            is_measuring: false,
             in_flight: 0,
-            cursor: 0,
-            churn_cursor: 0,
-            blocked: false,
+            next_regular_link: 0,
+            next_session_link: 0,
+            is_blocked: false,
             value,
-            written: 0,
-            watches: Watches::new(regular, super::mix::cycles_of(&plan)),
+            values_written: 0,
+            watches: Watches::new(regular, super::mix::max_watch_cycles_per_link(&plan)),
             waiting_sessions: VecDeque::new(),
             recorder,
             plan,
@@ -269,8 +265,8 @@ impl Traffic {
     }
 
     fn connecting(&mut self, links: &mut Links, now: Nanos) -> Turn {
-        links.connect_idle(..self.regular);
-        if self.startup.ready() == self.regular {
+        links.connect_idle(self.regular);
+        if self.startup.open_sessions() == self.regular {
             self.stage = Stage::Waiting;
             if self.shared.ready.fetch_add(1, Ordering::AcqRel) + 1 == self.shared.cores {
                 self.shared.begin.store(now + 5 * MILLISECOND, Ordering::Release);
@@ -290,21 +286,21 @@ impl Traffic {
                 self.stage = Stage::Draining { until: now + self.phases.drain };
                 return now;
             };
-            if due.at > now {
+            if due.intended > now {
                 // All overdue requests have been sent.
-                self.blocked = false;
-                return due.at;
+                self.is_blocked = false;
+                return due.intended;
             }
-            if !self.dispatch(links, due.operation, due.at, now, in_flight_limit) {
-                self.blocked = true;
+            if !self.dispatch(links, due.operation, due.intended, now, in_flight_limit) {
+                self.is_blocked = true;
                 if now >= until.saturating_add(self.phases.drain) {
                     self.fail_unsent(now);
                 }
                 return now + MILLISECOND;
             }
             self.schedule.take();
-            if !self.blocked {
-                self.recorder.lag(now.saturating_sub(due.at));
+            if !self.is_blocked {
+                self.recorder.record_lag(now.saturating_sub(due.intended));
             }
         }
     }
@@ -312,12 +308,12 @@ impl Traffic {
     /// Counts the requests that were due and could not be sent by the end of the run.
     fn fail_unsent(&mut self, now: Nanos) {
         while let Some(due) = self.schedule.take() {
-            self.recorder.failure(due.operation, "not sent in time", due.at);
+            self.recorder.failure(due.operation, "not sent in time", due.intended);
         }
         self.stage = Stage::Draining { until: now };
     }
 
-    /// Gives an operation to the next connection that has room.
+    /// Sends an operation on the next link with fewer than `limit` requests in flight; `false` if none.
     fn dispatch(
         &mut self,
         links: &mut Links,
@@ -327,17 +323,18 @@ impl Traffic {
         limit: usize,
     ) -> bool {
         if operation == Operation::Session {
+            // In an open loop, no link owns the operation.
             return self.begin_session(links, usize::MAX, intended, now);
         }
         for _ in 0..self.regular {
-            let index = self.cursor;
-            self.cursor = if index + 1 == self.regular { 0 } else { index + 1 };
+            let index = self.next_regular_link;
+            self.next_regular_link = if index + 1 == self.regular { 0 } else { index + 1 };
             let link = &links.all[index];
             if !link.is_ready() || link.in_flight.len() >= limit || link.unsent() >= self.unsent_limit {
                 continue;
             }
             if operation == Operation::Watch {
-                let Some(slot) = self.watches.free(index) else { continue };
+                let Some(slot) = self.watches.free_slot(index) else { continue };
                 self.begin_watch(links.for_writing(index), slot, intended, now);
             } else {
                 self.issue(links.for_writing(index), operation, intended, now);
@@ -353,7 +350,7 @@ impl Traffic {
             match task {
                 Deferred::Refill(index) | Deferred::Completed(index) if !links.all[index].is_ready() => {}
                 Deferred::Refill(index) => self.fill(links.for_writing(index), now),
-                Deferred::Completed(index) => self.complete(links.for_writing(index), now),
+                Deferred::Completed(index) => self.complete_operation(links.for_writing(index), now),
                 Deferred::BeginSessions => self.begin_waiting_sessions(links, now),
                 Deferred::SetWatched(at) => {
                     if !self.set_watched(links, at, now) {
@@ -368,7 +365,7 @@ impl Traffic {
 
     /// At the start of a closed loop's measurement, counts the requests of the lost connections as failed.
     /// Otherwise a connection that was lost during the warm-up would not appear in the report.
-    fn count_missing(&mut self, links: &Links) {
+    fn fail_requests_of_lost_links(&mut self, links: &Links) {
         let plan = self.plan.clone();
         let Pace::Closed { mix, in_flight } = &plan.pace else { return };
         let from = self.recorder.window().from;
@@ -394,7 +391,7 @@ impl Traffic {
         }
         self.leave_watches(now);
         links.close_all(now);
-        self.stage = Stage::Leaving { until: now + LEAVE_TIMEOUT };
+        self.stage = Stage::ClosingSessions { until: now + CLOSE_TIMEOUT };
     }
 }
 
@@ -422,9 +419,9 @@ impl Load for Traffic {
                 Turn::Until(begin)
             }
             Stage::Running => {
-                if !self.counting && now >= self.recorder.window().from {
-                    self.counting = true;
-                    self.count_missing(links);
+                if !self.is_measuring && now >= self.recorder.window().from {
+                    self.is_measuring = true;
+                    self.fail_requests_of_lost_links(links);
                 }
                 self.run_deferred(links, now);
                 self.time_out_events(now);
@@ -456,8 +453,8 @@ impl Load for Traffic {
                 }
                 Turn::Until(until.min(now + 10 * MILLISECOND))
             }
-            Stage::Leaving { until } if links.are_closed() || now >= until => Turn::Done,
-            Stage::Leaving { .. } => Turn::Until(now + MILLISECOND),
+            Stage::ClosingSessions { until } if links.has_no_session() || now >= until => Turn::Done,
+            Stage::ClosingSessions { .. } => Turn::Until(now + MILLISECOND),
         }
     }
 
@@ -467,7 +464,7 @@ impl Load for Traffic {
             self.shared.presence.connected(now);
             self.deferred.push(Deferred::Refill(link.index));
             if let Some(witness) = &mut self.witness {
-                witness.session(link.session.id);
+                witness.session_opened(link.session.id);
             }
         } else {
             // A `session` operation closes its session as soon as it is open.
@@ -477,17 +474,17 @@ impl Load for Traffic {
     }
 
     fn reply(&mut self, link: &mut Link, request: InFlight, reply: &RawReply<'_>, now: Nanos) {
-        if matches!(self.stage, Stage::Leaving { .. }) {
+        if matches!(self.stage, Stage::ClosingSessions { .. }) {
             if reply.code.is_ok() && link.in_flight.is_empty() {
                 link.phase = Phase::Idle;
                 if let Some(witness) = &mut self.witness {
-                    witness.session_closed(link.session.id);
+                    witness.session_close_acknowledged(link.session.id);
                 }
             }
             return;
         }
         self.in_flight -= 1;
-        self.answered(link, &request, reply, now);
+        self.handle_reply(link, &request, reply, now);
     }
 
     fn event(&mut self, link: &mut Link, zxid: Zxid, event: &WatcherEvent<'_>, now: Nanos) {
@@ -495,7 +492,7 @@ impl Load for Traffic {
     }
 
     fn lost(&mut self, link: &mut Link, was_ready: bool, why: &Loss, now: Nanos) {
-        if matches!(self.stage, Stage::Leaving { .. }) {
+        if matches!(self.stage, Stage::ClosingSessions { .. }) {
             link.phase = Phase::Idle;
             return;
         }
@@ -507,7 +504,7 @@ impl Load for Traffic {
             }
         }
         if let Loss::Protocol(details) = why {
-            self.recorder.note(format!("Connection {} was closed: {details}.", link.number));
+            self.recorder.add_note(format!("Connection {} was closed: {details}.", link.number));
         }
         if link.index < self.regular {
             if was_ready {
@@ -518,7 +515,7 @@ impl Load for Traffic {
             self.watches_lost(link.index, why);
             let state = &mut self.link_states[link.index];
             (state.operations, state.waiting_watches) = (0, 0);
-            state.ephemeral = false;
+            state.has_ephemeral = false;
         } else {
             self.session_lost(link, why, now);
         }

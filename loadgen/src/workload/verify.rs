@@ -36,8 +36,7 @@ use zkfast_wire::{ErrorCode, OpCode, SessionId, Stat, Zxid};
 /// The most pairs of a connection and a znode whose last version one thread remembers. Further pairs are not
 /// checked.
 const SEEN_LIMIT: usize = 4_000_000;
-/// Examples of each kind of violation that are kept.
-const EXAMPLES: usize = 5;
+const EXAMPLES_PER_KIND_MAX: usize = 5;
 
 /// The acknowledged sets of a key.
 #[derive(Clone, Copy, Debug, Default)]
@@ -77,9 +76,8 @@ pub(crate) enum Fate {
     Deleted,
 }
 
-/// A sequential node.
 #[derive(Clone, Copy, Debug)]
-struct Sequential {
+struct SequentialNode {
     number: u64,
     stamp: Stamp,
     zxid: Zxid,
@@ -95,11 +93,10 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Notes a violation.
-    pub(crate) fn violation(&mut self, kind: &'static str, example: impl FnOnce() -> String) {
+    pub(crate) fn add_violation(&mut self, kind: &'static str, example: impl FnOnce() -> String) {
         let (count, examples) = self.violations.entry(kind.into()).or_default();
         *count += 1;
-        if examples.len() < EXAMPLES {
+        if examples.len() < EXAMPLES_PER_KIND_MAX {
             examples.push(example());
         }
     }
@@ -108,12 +105,11 @@ impl Findings {
     pub fn check(&mut self, holds: bool, kind: &'static str, example: impl FnOnce() -> String) {
         self.checks += 1;
         if !holds {
-            self.violation(kind, example);
+            self.add_violation(kind, example);
         }
     }
 
-    /// Number of violations.
-    pub fn count(&self) -> u64 {
+    pub fn violation_count(&self) -> u64 {
         self.violations.values().map(|(count, _)| count).sum()
     }
 
@@ -123,7 +119,7 @@ impl Findings {
             let own = self.violations.entry(kind).or_default();
             own.0 += count;
             own.1.extend(examples);
-            own.1.truncate(EXAMPLES);
+            own.1.truncate(EXAMPLES_PER_KIND_MAX);
         }
     }
 }
@@ -136,7 +132,7 @@ pub struct Witness {
     /// For each link and key: the highest mzxid and version seen, and the operation that saw them.
     seen: HashMap<(u64, u64), (Zxid, i32, &'static str)>,
     /// Sequential nodes that were acknowledged, and those whose answer never came.
-    sequences: Vec<Sequential>,
+    sequences: Vec<SequentialNode>,
     sequences_in_doubt: HashSet<Stamp>,
     /// By link number, then by the number of the node.
     created: HashMap<u64, Vec<Fate>>,
@@ -150,15 +146,23 @@ pub struct Witness {
 
 impl Witness {
     /// Checks that a reply's zxid is not below `before`, the previous one of its session.
-    pub fn zxid(&mut self, link: u64, before: Zxid, after: Zxid) {
+    pub fn check_zxid(&mut self, link: u64, before: Zxid, after: Zxid) {
         self.findings.check(after >= before, "zxid went back within a session", || {
             format!("connection {link}: {after} after {before}")
         });
     }
 
     /// A set of `key` with `stamp` was acknowledged with `stat`, in a reply whose header says `zxid`.
-    pub fn set(&mut self, link: u64, key: u64, stamp: Stamp, stat: &Stat, zxid: Zxid, by: &'static str) {
-        self.read(link, key, stat, by);
+    pub fn record_set(
+        &mut self,
+        link: u64,
+        key: u64,
+        stamp: Stamp,
+        stat: &Stat,
+        zxid: Zxid,
+        by: &'static str,
+    ) {
+        self.check_stat(link, key, stat, by);
         self.findings.check(stat.mzxid == zxid, "the answer to a set is not of that set", || {
             format!("connection {link}, key {key}: mzxid {} in an answer of zxid {zxid}", stat.mzxid)
         });
@@ -173,7 +177,7 @@ impl Witness {
     }
 
     /// Checks the stat of `key` against the last one that this link has seen. `by` is the operation's name.
-    pub fn read(&mut self, link: u64, key: u64, stat: &Stat, by: &'static str) {
+    pub fn check_stat(&mut self, link: u64, key: u64, stat: &Stat, by: &'static str) {
         let room = self.seen.len() < SEEN_LIMIT;
         let (mzxid, version) = (stat.mzxid, stat.version);
         match self.seen.get_mut(&(link, key)) {
@@ -204,13 +208,15 @@ impl Witness {
     }
 
     /// Records a sequential znode, and checks that its `path` is `prefix` with ten digits.
-    pub(crate) fn sequence(&mut self, path: &str, prefix: &[u8], stamp: Stamp, zxid: Zxid) {
+    pub(crate) fn record_sequential(&mut self, path: &str, prefix: &[u8], stamp: Stamp, zxid: Zxid) {
         let digits = path.as_bytes().strip_prefix(prefix).and_then(|digits| std::str::from_utf8(digits).ok());
         match digits.filter(|digits| digits.len() == 10).and_then(|digits| digits.parse().ok()) {
-            Some(number) => self.sequences.push(Sequential { number, stamp, zxid }),
-            None => self.findings.violation("a sequential node has another name than was asked for", || {
-                format!("{path}: expected {} and ten digits", String::from_utf8_lossy(prefix))
-            }),
+            Some(number) => self.sequences.push(SequentialNode { number, stamp, zxid }),
+            None => {
+                self.findings.add_violation("a sequential node has another name than was asked for", || {
+                    format!("{path}: expected {} and ten digits", String::from_utf8_lossy(prefix))
+                })
+            }
         }
     }
 
@@ -229,19 +235,17 @@ impl Witness {
         fates[index] = fate;
     }
 
-    /// A session began.
-    pub fn session(&mut self, id: SessionId) {
+    pub fn session_opened(&mut self, id: SessionId) {
         self.sessions.entry(id).or_default();
     }
 
-    /// The end of a session was acknowledged.
-    pub fn session_closed(&mut self, id: SessionId) {
+    pub fn session_close_acknowledged(&mut self, id: SessionId) {
         self.sessions.insert(id, true);
     }
 
     /// Checks a session's read of its own ephemeral znode. `owner` is `None` if the znode is missing.
     /// `must_exist` is set if its delete was not sent yet.
-    pub(crate) fn ephemeral(
+    pub(crate) fn check_ephemeral(
         &mut self,
         link: u64,
         number: u64,
@@ -342,7 +346,7 @@ impl Witness {
         sequences.sort_unstable_by_key(|node| (node.number, node.zxid));
         let (findings, values) = (&mut self.findings, &self.values);
         for [one, two] in sequences.array_windows() {
-            let describe = |node: &Sequential| format!("{} of zxid {}", path(node.number), node.zxid);
+            let describe = |node: &SequentialNode| format!("{} of zxid {}", path(node.number), node.zxid);
             let show = || format!("{} and {}", describe(one), describe(two));
             findings.check(one.number != two.number, "a sequence number came twice", show);
             findings.check(one.zxid < two.zxid, "sequence numbers are not in the order of their zxids", show);
@@ -403,7 +407,6 @@ fn found(code: ErrorCode) -> String {
     if code.is_ok() { "a node".to_owned() } else { code.to_string() }
 }
 
-/// Describes a value by its length and its first bytes.
 fn describe_value(value: &[u8]) -> String {
     let begin: String = value.iter().take(12).map(|byte| format!("{byte:02x}")).collect();
     format!("{} bytes {begin}", value.len())
@@ -525,8 +528,8 @@ mod tests {
         let mut other = value.clone();
         other[19] ^= 1;
         let mut witness = Witness::default();
-        witness.set(1, 3, Stamp::new(0, 6, 20), &stat(9, 4), Zxid(9), "set");
-        witness.set(1, 3, stamp, &stat(10, 5), Zxid(10), "set");
+        witness.record_set(1, 3, Stamp::new(0, 6, 20), &stat(9, 4), Zxid(9), "set");
+        witness.record_set(1, 3, stamp, &stat(10, 5), Zxid(10), "set");
         let sets = witness.sets[&3];
         for (sets, code, bytes, kind) in [
             (sets, ErrorCode::OK, body(&value, stat(9, 5)), "an acknowledged set is lost"),
@@ -557,7 +560,7 @@ mod tests {
         for sets in [sets, Sets { count: 1, in_doubt: 1, ..sets }] {
             let mut findings = Findings::default();
             compare_sets(&mut findings, "/k", sets, &values(), ErrorCode::OK, &body(&value, stat(10, 5)));
-            assert_eq!((findings.count(), findings.checks), (0, 4));
+            assert_eq!((findings.violation_count(), findings.checks), (0, 4));
         }
     }
 
@@ -578,17 +581,17 @@ mod tests {
         let mut findings = Findings::default();
         let honest = body(&value, stat(10, 0));
         compare_created(&mut findings, || "/c".into(), stamp, Zxid(10), &values(), ErrorCode::OK, &honest);
-        assert_eq!((findings.count(), findings.checks), (0, 2));
+        assert_eq!((findings.violation_count(), findings.checks), (0, 2));
     }
 
     #[test]
     fn inconsistencies_within_a_session_are_detected() {
         let mut witness = Witness::default();
-        witness.zxid(1, Zxid(7), Zxid(6));
-        witness.set(1, 3, Stamp(9), &stat(10, 5), Zxid(10), "set");
-        witness.read(1, 3, &stat(9, 4), "get");
-        witness.read(1, 3, &stat(11, 5), "get");
-        witness.set(2, 4, Stamp(9), &stat(12, 1), Zxid(13), "set");
+        witness.check_zxid(1, Zxid(7), Zxid(6));
+        witness.record_set(1, 3, Stamp(9), &stat(10, 5), Zxid(10), "set");
+        witness.check_stat(1, 3, &stat(9, 4), "get");
+        witness.check_stat(1, 3, &stat(11, 5), "get");
+        witness.record_set(2, 4, Stamp(9), &stat(12, 1), Zxid(13), "set");
         assert_eq!(
             kinds(&witness.findings),
             [
@@ -604,14 +607,14 @@ mod tests {
     fn wrong_ephemeral_node_state_is_detected() {
         let (own, others) = (SessionId(5), SessionId(6));
         let mut witness = Witness::default();
-        witness.ephemeral(1, 1, true, own, Some(own));
-        witness.ephemeral(1, 2, false, own, None);
-        witness.session(own);
+        witness.check_ephemeral(1, 1, true, own, Some(own));
+        witness.check_ephemeral(1, 2, false, own, None);
+        witness.session_opened(own);
         witness.check_leftover("/e", own);
-        assert_eq!(witness.findings.count(), 0, "{:?}", witness.findings);
-        witness.ephemeral(1, 3, true, own, Some(others));
-        witness.ephemeral(1, 4, true, own, None);
-        witness.session_closed(own);
+        assert_eq!(witness.findings.violation_count(), 0, "{:?}", witness.findings);
+        witness.check_ephemeral(1, 3, true, own, Some(others));
+        witness.check_ephemeral(1, 4, true, own, None);
+        witness.session_close_acknowledged(own);
         witness.check_leftover("/e", own);
         witness.check_leftover("/f", others);
         assert_eq!(
@@ -628,25 +631,25 @@ mod tests {
     #[test]
     fn the_newest_set_of_all_cores_is_expected() {
         let (mut one, mut two) = (Witness::default(), Witness::default());
-        one.set(1, 3, Stamp(11), &stat(5, 7), Zxid(5), "set");
-        two.set(2, 3, Stamp(22), &stat(8, 8), Zxid(8), "set");
+        one.record_set(1, 3, Stamp(11), &stat(5, 7), Zxid(5), "set");
+        two.record_set(2, 3, Stamp(22), &stat(8, 8), Zxid(8), "set");
         two.set_in_doubt(3);
         one.add(two);
         let sets = one.sets[&3];
         assert_eq!((sets.stamp, sets.in_doubt, sets.first_version, sets.count), (Stamp(22), 1, 7, 2));
         // Two parts of one multi: one zxid, the later version.
-        one.set(1, 3, Stamp(33), &stat(9, 9), Zxid(9), "multi");
-        one.set(1, 3, Stamp(34), &stat(9, 10), Zxid(9), "multi");
+        one.record_set(1, 3, Stamp(33), &stat(9, 9), Zxid(9), "multi");
+        one.record_set(1, 3, Stamp(34), &stat(9, 10), Zxid(9), "multi");
         assert_eq!(one.sets[&3].stamp, Stamp(34));
     }
 
     #[test]
     fn a_sequential_name_is_what_was_asked_for_and_a_number() {
         let mut witness = Witness::default();
-        witness.sequence("/q/s-0000000042", b"/q/s-", Stamp(1), Zxid(1));
+        witness.record_sequential("/q/s-0000000042", b"/q/s-", Stamp(1), Zxid(1));
         for wrong in ["/q/s-42", "/r/s-0000000042", "/q/s-00000000x2"] {
-            witness.sequence(wrong, b"/q/s-", Stamp(1), Zxid(1));
+            witness.record_sequential(wrong, b"/q/s-", Stamp(1), Zxid(1));
         }
-        assert_eq!((witness.sequences.len(), witness.findings.count()), (1, 3));
+        assert_eq!((witness.sequences.len(), witness.findings.violation_count()), (1, 3));
     }
 }

@@ -18,7 +18,7 @@ fn failed(report: &Report, name: &str) -> u64 {
 }
 
 fn is_over(report: &Report, text: &str) -> bool {
-    !compare::exceeded_alone(report, &[budget(text).unwrap()]).unwrap().is_empty()
+    !compare::exceeded_by_run(report, &[budget(text).unwrap()]).unwrap().is_empty()
 }
 
 /// Danger: a closed loop asks nothing of a server that is dead, and the figures of the time before look good.
@@ -32,7 +32,7 @@ fn a_closed_loop_without_a_server_has_failed() {
     assert!(report.total.succeeded > 0 && report.losses.lost == 4, "{:?}", report.losses);
     let without = report.losses.without_server_seconds;
     assert!((0.5..4.0).contains(&without), "{without}");
-    assert!(report.losses.server_gone && report.failed().is_some());
+    assert!(report.losses.server_gone && report.failure_reason().is_some());
     assert!(is_over(&report, "p99>100ms") && is_over(&report, "errors>0"), "{:?}", report.total);
     assert!(!is_over(&report, "p99>10s"));
     let remarks = report.remarks.join(" ");
@@ -50,7 +50,7 @@ fn a_server_that_dies_in_the_warmup_is_seen() {
     let report = load(line, &fake.address);
     assert_eq!((report.total.succeeded, failed(&report, "no connection")), (0, 12), "{:?}", report.failures);
     assert!((0.99..=1.01).contains(&report.losses.without_server_seconds), "{:?}", report.losses);
-    assert!(is_over(&report, "errors>0") && report.failed().is_some());
+    assert!(is_over(&report, "errors>0") && report.failure_reason().is_some());
     assert_eq!(compare::failed_runs(&[], &[report]).len(), 1);
 }
 
@@ -62,7 +62,7 @@ fn a_server_that_stands_still_from_the_warmup_on_is_seen() {
     fake.at_set(20, |fake| fake.stall(true));
     let report = load(line, &fake.address);
     assert_eq!((report.total.succeeded, failed(&report, "not answered in time")), (0, 12));
-    assert_eq!(report.failed(), Some("nothing succeeded"));
+    assert_eq!(report.failure_reason(), Some("nothing succeeded"));
 }
 
 /// Danger: the request whose reply bears another's number is counted nowhere and stays in flight for ever.

@@ -18,7 +18,7 @@ fn sender(speed: f64) -> CueSender {
     let (period, _) = source.survey(Some(Duration::from_secs(60)), |_| ControlFlow::Continue(())).unwrap();
     let (cues, batches) = sync_channel(100);
     script::write(&source, period, 1, cues, || false).unwrap();
-    let shared = (Arc::new(Shared::new(1, Arc::default())), Arc::default());
+    let shared = (Arc::new(SharedByCores::new(1, Arc::default())), Arc::default());
     let recorder = Recorder::new(0, true, sync_channel(1).0);
     let mut sender = CueSender::new(shared, "/top".to_owned(), Some(speed), SECOND, 2, batches, recorder);
     admit(&mut sender, 0);

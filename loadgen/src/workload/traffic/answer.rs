@@ -17,8 +17,13 @@ use zkfast_wire::{ErrorCode, Stat, jute::Decoder, multi::MultiResult};
 const MALFORMED: &str = "a reply does not decode";
 
 impl Traffic {
-    /// Measures an answer, checks it and follows up.
-    pub(super) fn answered(&mut self, link: &mut Link, request: &InFlight, reply: &RawReply<'_>, now: Nanos) {
+    pub(super) fn handle_reply(
+        &mut self,
+        link: &mut Link,
+        request: &InFlight,
+        reply: &RawReply<'_>,
+        now: Nanos,
+    ) {
         let code = match request.operation {
             Operation::Multi => reply.multi_code().unwrap_or(ErrorCode::MARSHALLING_ERROR),
             _ => reply.code,
@@ -35,12 +40,12 @@ impl Traffic {
         if !is_well_formed {
             self.mark_in_doubt(link.number, request);
             if let Some(witness) = &mut self.witness {
-                witness.findings.violation(MALFORMED, || request.operation.name().to_owned());
+                witness.findings.add_violation(MALFORMED, || request.operation.name().to_owned());
             }
         } else if self.witness.is_some() {
             self.verify_reply(link, request, reply, code);
             if request.operation == Operation::Ephemeral && request.key != DELETES && code.is_ok() {
-                self.check_ephemeral(link, request.note, now);
+                self.check_ephemeral(link, request.detail, now);
             }
         }
         match request.operation {
@@ -53,7 +58,7 @@ impl Traffic {
                 link.phase = Phase::Idle;
                 self.session_over(link.index);
             }
-            _ => self.complete(link, now),
+            _ => self.complete_operation(link, now),
         }
     }
 
@@ -94,17 +99,17 @@ impl Traffic {
             return;
         }
         let Some(witness) = &mut self.witness else { return };
-        witness.zxid(link.number, link.session.last_zxid, reply.zxid);
+        witness.check_zxid(link.number, link.session.last_zxid, reply.zxid);
         let stat = Stat::decode(&mut Decoder::new(reply.body)).ok().filter(|_| reply.code.is_ok());
-        let (must_exist, owner) = (request.note == 1, stat.map(|stat| stat.ephemeral_owner));
-        witness.ephemeral(link.number, request.key, must_exist, link.session.id, owner);
+        let (must_exist, owner) = (request.detail == 1, stat.map(|stat| stat.ephemeral_owner));
+        witness.check_ephemeral(link.number, request.key, must_exist, link.session.id, owner);
     }
 
     /// Passes a reply to the witness. [`Self::is_well_formed`] has already checked that it decodes.
     fn verify_reply(&mut self, link: &mut Link, request: &InFlight, reply: &RawReply<'_>, code: ErrorCode) {
         let Some(witness) = &mut self.witness else { return };
-        witness.zxid(link.number, link.session.last_zxid, reply.zxid);
-        let (connection, key, stamp) = (link.number, request.key, Stamp(request.note));
+        witness.check_zxid(link.number, link.session.last_zxid, reply.zxid);
+        let (connection, key, stamp) = (link.number, request.key, Stamp(request.detail));
         if !code.is_ok() {
             return;
         }
@@ -114,21 +119,21 @@ impl Traffic {
                 if key < WATCHED_FROM
                     && let Ok(stat) = Stat::decode(&mut body) =>
             {
-                witness.set(connection, key, stamp, &stat, reply.zxid, "set");
+                witness.record_set(connection, key, stamp, &stat, reply.zxid, "set");
             }
             Operation::Get if let Some((data, stat)) = data_and_stat(code, reply.body) => {
-                witness.read(connection, key, &stat, request.operation.name());
-                witness.value(connection, Some(key), data, &stat);
+                witness.check_stat(connection, key, &stat, request.operation.name());
+                witness.check_value(connection, Some(key), data, &stat);
             }
             Operation::Watch if let Some((data, stat)) = data_and_stat(code, reply.body) => {
-                witness.value(connection, None, data, &stat);
+                witness.check_value(connection, None, data, &stat);
             }
             Operation::Children if self.plan.pace.has(Operation::Churn) => {
-                witness.listed_under_churn(connection, reply.body);
+                witness.check_list_length(connection, reply.body);
             }
-            Operation::Children => witness.listed(connection, reply.body),
+            Operation::Children => witness.check_unchanged_list(connection, reply.body),
             Operation::Exists if let Ok(stat) = Stat::decode(&mut body) => {
-                witness.read(connection, key, &stat, request.operation.name());
+                witness.check_stat(connection, key, &stat, request.operation.name());
             }
             Operation::Multi => {
                 let results = MultiResult::decode_list(&mut body).unwrap_or_default();
@@ -136,8 +141,8 @@ impl Traffic {
                 for (part, result) in results.iter().enumerate() {
                     if let MultiResult::DataSet(stat) = result {
                         let key = (key + part as u64) % self.plan.keys.count;
-                        let stamp = Stamp(request.note + part as u64);
-                        witness.set(connection, key, stamp, stat, reply.zxid, "multi");
+                        let stamp = Stamp(request.detail + part as u64);
+                        witness.record_set(connection, key, stamp, stat, reply.zxid, "multi");
                         sets += 1;
                     }
                 }
@@ -150,7 +155,7 @@ impl Traffic {
             Operation::CreateSequential if let Ok(path) = body.text("CreateResponse.path") => {
                 let mut prefix = Vec::new();
                 put_sequence_path(&self.plan.root, &mut prefix);
-                witness.sequence(&path, &prefix, stamp, reply.zxid);
+                witness.record_sequential(&path, &prefix, stamp, reply.zxid);
             }
             _ => {}
         }
@@ -167,7 +172,7 @@ impl Traffic {
                 }
             }
             Operation::Create | Operation::Delete => witness.set_fate(link, request.key, Fate::Unknown),
-            Operation::CreateSequential => witness.sequence_in_doubt(Stamp(request.note)),
+            Operation::CreateSequential => witness.sequence_in_doubt(Stamp(request.detail)),
             _ => {}
         }
     }

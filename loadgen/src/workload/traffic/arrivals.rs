@@ -11,11 +11,9 @@ use crate::{
     },
 };
 
-/// One request of the schedule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Due {
-    /// When it is meant to be sent.
-    pub at: Nanos,
+pub struct ScheduledRequest {
+    pub intended: Nanos,
     pub operation: Operation,
 }
 
@@ -25,8 +23,7 @@ struct Arrivals {
     mix: Mix,
     /// When the next request is meant to be sent.
     next: f64,
-    /// Mean gap in nanoseconds.
-    gap: f64,
+    mean_gap_ns: f64,
     random: fastrand::Rng,
 }
 
@@ -36,7 +33,7 @@ pub struct Schedule {
     streams: Vec<Arrivals>,
     poisson: bool,
     until: f64,
-    due: Option<(usize, Due)>,
+    due: Option<(usize, ScheduledRequest)>,
 }
 
 impl Schedule {
@@ -60,7 +57,7 @@ impl Schedule {
                 // Cores take turns, so that together they keep equal gaps. Independent Poisson processes add up to one.
                 let first =
                     if poisson { gap * exponential(&mut random) } else { gap * core as f64 / cores as f64 };
-                Arrivals { mix: mix.clone(), next: begin as f64 + first, gap, random }
+                Arrivals { mix: mix.clone(), next: begin as f64 + first, mean_gap_ns: gap, random }
             })
             .collect();
         Self { streams, poisson, until: f64::INFINITY, due: None }
@@ -72,25 +69,28 @@ impl Schedule {
     }
 
     /// The earliest request that was not taken yet; `None` at the end of the schedule.
-    pub fn peek(&mut self) -> Option<Due> {
+    pub fn peek(&mut self) -> Option<ScheduledRequest> {
         if self.due.is_none() {
             let earliest =
                 self.streams.iter_mut().enumerate().min_by(|(_, a), (_, b)| a.next.total_cmp(&b.next));
             self.due = earliest.map(|(index, stream)| {
-                let due = Due { at: stream.next as Nanos, operation: stream.mix.next(&mut stream.random) };
+                let due = ScheduledRequest {
+                    intended: stream.next as Nanos,
+                    operation: stream.mix.next(&mut stream.random),
+                };
                 (index, due)
             });
         }
-        self.due.filter(|(_, due)| (due.at as f64) < self.until).map(|(_, due)| due)
+        self.due.filter(|(_, due)| (due.intended as f64) < self.until).map(|(_, due)| due)
     }
 
     /// Removes and returns the request that [`Schedule::peek`] shows.
-    pub fn take(&mut self) -> Option<Due> {
+    pub fn take(&mut self) -> Option<ScheduledRequest> {
         let due = self.peek()?;
         let (index, _) = self.due.take()?;
         let stream = &mut self.streams[index];
         let factor = if self.poisson { exponential(&mut stream.random) } else { 1.0 };
-        stream.next += stream.gap * factor;
+        stream.next += stream.mean_gap_ns * factor;
         Some(due)
     }
 }
@@ -105,7 +105,14 @@ mod tests {
     use super::*;
     use crate::workload::mix::mix;
 
-    fn schedule(rate: f64, text: &str, poisson: bool, core: usize, cores: usize, seed: u64) -> Vec<Due> {
+    fn schedule(
+        rate: f64,
+        text: &str,
+        poisson: bool,
+        core: usize,
+        cores: usize,
+        seed: u64,
+    ) -> Vec<ScheduledRequest> {
         let streams = [Stream { rate, mix: mix(text).unwrap() }];
         let mut schedule = Schedule::new(&streams, poisson, 7 * SECOND, core, cores, seed);
         schedule.end_at(17 * SECOND);
@@ -118,7 +125,7 @@ mod tests {
         for cores in [1, 2, 3] {
             let mut all: Vec<Nanos> = (0..cores)
                 .flat_map(|core| schedule(5_000.0, "set", false, core, cores, 1))
-                .map(|due| due.at)
+                .map(|due| due.intended)
                 .collect();
             all.sort_unstable();
             assert_eq!(all.len(), 50_000, "{cores} cores");
@@ -132,7 +139,7 @@ mod tests {
         for cores in [1, 3] {
             let mut all: Vec<Nanos> = (0..cores)
                 .flat_map(|core| schedule(5_000.0, "set", true, core, cores, 11))
-                .map(|due| due.at)
+                .map(|due| due.intended)
                 .collect();
             all.sort_unstable();
             let count = all.len() as f64;
@@ -182,8 +189,8 @@ mod tests {
             assert_eq!(looked.take(), shown);
             assert_eq!(taken.take(), shown);
             let due = shown.unwrap();
-            assert!(due.at >= before, "in the order of time");
-            before = due.at;
+            assert!(due.intended >= before, "in the order of time");
+            before = due.intended;
             exists += usize::from(due.operation == Operation::Exists);
         }
         assert!((1_000..1_300).contains(&exists), "300 of 1,300: {exists}");

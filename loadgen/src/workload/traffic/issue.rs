@@ -35,8 +35,8 @@ impl Traffic {
     }
 
     fn stamp_of(&mut self, bytes: usize) -> Stamp {
-        self.written += 1;
-        let stamp = Stamp::new(self.core, self.written, bytes);
+        self.values_written += 1;
+        let stamp = Stamp::new(self.core, self.values_written, bytes);
         stamp.write(&mut self.value);
         stamp
     }
@@ -44,14 +44,14 @@ impl Traffic {
     /// Writes one operation that needs nothing but this link.
     pub(super) fn issue(&mut self, link: &mut Link, operation: Operation, intended: Nanos, now: Nanos) {
         self.in_flight += 1;
-        let spec = |op, key, note| RequestSpec { op, operation, key, note, intended };
+        let spec = |op, key, detail| RequestSpec { op, operation, key, detail, intended };
         match operation {
             Operation::Set => {
                 let key = self.chooser.next(&mut self.random);
                 let stamp = self.next_stamp();
                 let keys = &self.plan.keys;
                 link.request(now, spec(OpCode::SetData, key, stamp.0), |out| {
-                    put_set(out, |out| keys.put(key, out), &self.value[..stamp.bytes()]);
+                    put_set(out, |out| keys.put(key, out), &self.value[..stamp.value_bytes()]);
                 });
             }
             Operation::Get | Operation::Exists => {
@@ -78,7 +78,7 @@ impl Traffic {
                 let stamp = self.next_stamp();
                 let root = &self.plan.root;
                 link.request(now, spec(OpCode::Create, 0, stamp.0), |out| {
-                    let value = &self.value[..stamp.bytes()];
+                    let value = &self.value[..stamp.value_bytes()];
                     put_create(out, |out| put_sequence_path(root, out), value, Mode::Sequential);
                 });
             }
@@ -91,8 +91,8 @@ impl Traffic {
             Operation::Multi => self.multi(link, intended, now),
             Operation::Ephemeral => {
                 let state = &mut self.link_states[link.index];
-                let exists = state.ephemeral;
-                state.ephemeral = !exists;
+                let exists = state.has_ephemeral;
+                state.has_ephemeral = !exists;
                 // Use a new name each time, because after a lost connection the old znode may still exist.
                 state.ephemerals += u64::from(!exists);
                 let (root, connection, number) = (&self.plan.root, link.number, state.ephemerals);
@@ -128,9 +128,9 @@ impl Traffic {
         let stamp = self.next_stamp();
         let (root, connection) = (&self.plan.root, link.number);
         let spec = RequestSpec::new(OpCode::Create, Operation::Create, intended);
-        link.request(now, RequestSpec { key: number, note: stamp.0, ..spec }, |out| {
+        link.request(now, RequestSpec { key: number, detail: stamp.0, ..spec }, |out| {
             let path = |out: &mut Vec<u8>| put_created_path(root, connection, number, out);
-            put_create(out, path, &self.value[..stamp.bytes()], Mode::Persistent);
+            put_create(out, path, &self.value[..stamp.value_bytes()], Mode::Persistent);
         });
     }
 
@@ -138,15 +138,15 @@ impl Traffic {
         let first = self.chooser.next(&mut self.random);
         let first_stamp = self.next_stamp();
         let parts = self.plan.multi_parts as u64;
-        self.written += parts;
+        self.values_written += parts;
         let keys = &self.plan.keys;
         let value = &mut self.value;
         let spec = RequestSpec::new(OpCode::Multi, Operation::Multi, intended);
-        link.request(now, RequestSpec { key: first, note: first_stamp.0, ..spec }, |out| {
+        link.request(now, RequestSpec { key: first, detail: first_stamp.0, ..spec }, |out| {
             for part in 0..parts {
                 // The parts get consecutive stamps, because the low bits of a stamp are the write's number.
                 Stamp(first_stamp.0 + part).write(value);
-                let value = &value[..first_stamp.bytes()];
+                let value = &value[..first_stamp.value_bytes()];
                 put_multi_part(out, OpCode::SetData, |out| {
                     put_set(out, |out| keys.put((first + part) % keys.count, out), value);
                 });
@@ -155,16 +155,16 @@ impl Traffic {
         });
     }
 
-    /// For `--verify`, reads the ephemeral znode that this connection has just created. The request's `note`
+    /// For `--verify`, reads the ephemeral znode that this connection has just created. The request's `detail`
     /// is 1 if the znode must still exist, because its delete was not sent yet.
     pub(super) fn check_ephemeral(&mut self, link: &mut Link, number: u64, now: Nanos) {
         let state = self.link_states[link.index];
-        let must_exist = u64::from(state.ephemeral && state.ephemerals == number);
+        let must_exist = u64::from(state.has_ephemeral && state.ephemerals == number);
         self.in_flight += 1;
         let (root, connection) = (&self.plan.root, link.number);
         let operation = Operation::Check;
         let spec =
-            RequestSpec { op: OpCode::Exists, operation, key: number, note: must_exist, intended: now };
+            RequestSpec { op: OpCode::Exists, operation, key: number, detail: must_exist, intended: now };
         link.request(now, spec, |out| {
             put_read(out, |out| put_ephemeral_path(root, connection, number, out), false);
         });
@@ -179,10 +179,10 @@ impl Traffic {
         intended: Nanos,
         now: Nanos,
     ) -> bool {
-        let churn = links.all.len() - self.regular;
-        for _ in 0..churn {
-            let index = self.regular + self.churn_cursor;
-            self.churn_cursor = (self.churn_cursor + 1) % churn;
+        let session_links = links.all.len() - self.regular;
+        for _ in 0..session_links {
+            let index = self.regular + self.next_session_link;
+            self.next_session_link = (self.next_session_link + 1) % session_links;
             if links.all[index].phase == Phase::Idle {
                 let state = &mut self.link_states[index];
                 (state.session_intended, state.session_began, state.session_owner) = (intended, now, owner);
@@ -221,7 +221,7 @@ impl Traffic {
     }
 
     /// In a closed loop: an operation of this link is complete, and another takes its place.
-    pub(super) fn complete(&mut self, link: &mut Link, now: Nanos) {
+    pub(super) fn complete_operation(&mut self, link: &mut Link, now: Nanos) {
         if !matches!(self.plan.pace, Pace::Closed { .. }) || link.index >= self.regular {
             return;
         }
@@ -241,7 +241,7 @@ impl Traffic {
             return;
         }
         while self.link_states[index].waiting_watches > 0
-            && let Some(slot) = self.watches.free(index)
+            && let Some(slot) = self.watches.free_slot(index)
         {
             self.link_states[index].waiting_watches -= 1;
             self.begin_watch(link, slot, now, now);
@@ -258,7 +258,7 @@ impl Traffic {
                 }
                 Operation::Watch => {
                     self.link_states[index].operations += 1;
-                    match self.watches.free(index) {
+                    match self.watches.free_slot(index) {
                         Some(slot) => self.begin_watch(link, slot, now, now),
                         None => self.link_states[index].waiting_watches += 1,
                     }

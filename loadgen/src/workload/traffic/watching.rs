@@ -25,14 +25,11 @@ use zkfast_wire::{
 /// The `key` of a request for a watched znode is this offset plus the cycle's index. Lower keys are ordinary
 /// znodes.
 pub(super) const WATCHED_FROM: u64 = 1 << 62;
-/// How often overdue events are looked for.
-const CHECK_EVERY: Nanos = 200 * MILLISECOND;
-/// Name under which an event that never came is counted.
-const NO_EVENT: &str = "no event";
+const OVERDUE_CHECK_INTERVAL: Nanos = 200 * MILLISECOND;
+const MISSING_EVENT_FAILURE: &str = "no event";
 
-/// The state of a cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum State {
+enum CycleState {
     /// The slot has no cycle in progress.
     #[default]
     Free,
@@ -50,7 +47,7 @@ enum State {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Cycle {
-    state: State,
+    state: CycleState,
     /// The znode's mzxid when the watch was set.
     zxid: Zxid,
 }
@@ -71,17 +68,16 @@ impl Watches {
         Self { cycles: vec![Cycle::default(); links * per_link], per_link, next_check: 0, awaited: 0 }
     }
 
-    /// A free slot of this connection.
-    pub(super) fn free(&self, link: usize) -> Option<usize> {
+    pub(super) fn free_slot(&self, link: usize) -> Option<usize> {
         let own = &self.cycles[link * self.per_link..(link + 1) * self.per_link];
-        own.iter().position(|cycle| cycle.state == State::Free)
+        own.iter().position(|cycle| cycle.state == CycleState::Free)
     }
 
     /// Ends a cycle; `true` if one was under way.
     fn end(&mut self, at: usize) -> bool {
         let state = std::mem::take(&mut self.cycles[at].state);
-        self.awaited -= u64::from(matches!(state, State::Fired { .. }));
-        state != State::Free
+        self.awaited -= u64::from(matches!(state, CycleState::Fired { .. }));
+        state != CycleState::Free
     }
 }
 
@@ -98,7 +94,7 @@ impl Traffic {
     pub(super) fn begin_watch(&mut self, link: &mut Link, slot: usize, intended: Nanos, now: Nanos) {
         let cycle = &mut self.watches.cycles[link.index * self.watches.per_link + slot];
         // The mzxid is unknown until the reply. The maximum keeps any read from counting as newer.
-        *cycle = Cycle { state: State::Arming, zxid: Zxid(i64::MAX) };
+        *cycle = Cycle { state: CycleState::Arming, zxid: Zxid(i64::MAX) };
         self.in_flight += 1;
         let (root, number) = (&self.plan.root, link.number);
         let spec = RequestSpec::new(OpCode::GetData, Operation::Watch, intended);
@@ -118,12 +114,12 @@ impl Traffic {
         let at = link.index * self.watches.per_link + slot as usize;
         match watched_at {
             Some(zxid) => {
-                self.watches.cycles[at] = Cycle { state: State::Armed, zxid };
+                self.watches.cycles[at] = Cycle { state: CycleState::Armed, zxid };
                 self.deferred.push(Deferred::SetWatched(at));
             }
             None => {
                 self.watches.end(at);
-                self.complete(link, now);
+                self.complete_operation(link, now);
             }
         }
     }
@@ -131,7 +127,7 @@ impl Traffic {
     /// Sets a watched znode through the next ready connection after the watcher. Returns `false` if none is
     /// ready.
     pub(super) fn set_watched(&mut self, links: &mut Links, at: usize, now: Nanos) -> bool {
-        if self.watches.cycles[at].state != State::Armed {
+        if self.watches.cycles[at].state != CycleState::Armed {
             return true;
         }
         let watcher = at / self.watches.per_link;
@@ -140,20 +136,24 @@ impl Traffic {
         let Some(writer) = others.find(|index| links.all[*index].is_ready()) else { return false };
         let stamp = self.next_stamp_of_cycle();
         let number = links.all[watcher].number;
-        self.watches.cycles[at].state = State::Fired { at: now, answered: None };
+        self.watches.cycles[at].state = CycleState::Fired { at: now, answered: None };
         self.watches.awaited += 1;
         self.in_flight += 1;
         let root = &self.plan.root;
         let key = WATCHED_FROM + at as u64;
-        let spec =
-            RequestSpec { op: OpCode::SetData, operation: Operation::Set, key, note: stamp.0, intended: now };
+        let spec = RequestSpec {
+            op: OpCode::SetData,
+            operation: Operation::Set,
+            key,
+            detail: stamp.0,
+            intended: now,
+        };
         links.for_writing(writer).request(now, spec, |out| {
-            put_set(out, |out| put_watched_path(root, number, slot, out), &self.value[..stamp.bytes()]);
+            put_set(out, |out| put_watched_path(root, number, slot, out), &self.value[..stamp.value_bytes()]);
         });
         true
     }
 
-    /// The set was answered.
     pub(super) fn watched_set_answered(&mut self, key: u64, is_ok: bool, now: Nanos) {
         let at = (key - WATCHED_FROM) as usize;
         if !is_ok {
@@ -162,7 +162,7 @@ impl Traffic {
             }
             return;
         }
-        if let State::Fired { answered, .. } = &mut self.watches.cycles[at].state {
+        if let CycleState::Fired { answered, .. } = &mut self.watches.cycles[at].state {
             *answered = Some(now);
         }
         if self.witness.is_some() {
@@ -182,7 +182,7 @@ impl Traffic {
         let (root, number) = (&self.plan.root, link.number);
         let key = WATCHED_FROM + at as u64;
         let spec =
-            RequestSpec { op: OpCode::GetData, operation: Operation::Check, key, note: 0, intended: now };
+            RequestSpec { op: OpCode::GetData, operation: Operation::Check, key, detail: 0, intended: now };
         link.request(now, spec, |out| {
             put_read(out, |out| put_watched_path(root, number, slot, out), false);
         });
@@ -192,7 +192,7 @@ impl Traffic {
     pub(super) fn watched_read(&mut self, key: u64, mzxid: Zxid) {
         let at = (key - WATCHED_FROM) as usize;
         let Cycle { state, zxid } = self.watches.cycles[at];
-        let ahead = matches!(state, State::Fired { .. }) && mzxid > zxid;
+        let ahead = matches!(state, CycleState::Fired { .. }) && mzxid > zxid;
         let path = self.watched_path(at);
         let Some(witness) = &mut self.witness else { return };
         witness.findings.check(!ahead, "a value was read ahead of the event that announces it", || {
@@ -214,11 +214,11 @@ impl Traffic {
         };
         let at = link.index * self.watches.per_link + slot;
         let Cycle { state, zxid: watched_at } = self.watches.cycles[at];
-        let (State::Fired { at: set_at, .. }, EventKind::NodeDataChanged) = (state, event.kind) else {
+        let (CycleState::Fired { at: set_at, .. }, EventKind::NodeDataChanged) = (state, event.kind) else {
             if let Some(witness) = &mut self.witness
-                && state == State::Armed
+                && state == CycleState::Armed
             {
-                witness.findings.violation("an event without a change", || {
+                witness.findings.add_violation("an event without a change", || {
                     format!("{}: watched at mzxid {watched_at}, not set since, {:?}", event.path, event.kind)
                 });
             }
@@ -234,14 +234,14 @@ impl Traffic {
                 format!("{}: event of {zxid} for a watch left at {watched_at}", event.path)
             });
         }
-        self.complete(link, now);
+        self.complete_operation(link, now);
     }
 
     /// Handles a set whose connection was lost. It may not have been applied, so another set is sent.
     pub(super) fn watched_set_lost(&mut self, request: &InFlight) {
         let at = (request.key - WATCHED_FROM) as usize;
-        if let State::Fired { answered: None, .. } = self.watches.cycles[at].state {
-            self.watches.cycles[at].state = State::Armed;
+        if let CycleState::Fired { answered: None, .. } = self.watches.cycles[at].state {
+            self.watches.cycles[at].state = CycleState::Armed;
             self.watches.awaited -= 1;
             self.deferred.push(Deferred::SetWatched(at));
         }
@@ -250,7 +250,7 @@ impl Traffic {
     /// A connection that watches is gone, and its watches with it.
     pub(super) fn watches_lost(&mut self, link: usize, why: &Loss) {
         for at in link * self.watches.per_link..(link + 1) * self.watches.per_link {
-            if let State::Fired { at: set_at, .. } = self.watches.cycles[at].state {
+            if let CycleState::Fired { at: set_at, .. } = self.watches.cycles[at].state {
                 self.recorder.failure(Operation::Event, why.name(), set_at);
             }
             self.watches.end(at);
@@ -262,9 +262,9 @@ impl Traffic {
         if self.watches.awaited == 0 || now < self.watches.next_check {
             return;
         }
-        self.watches.next_check = now + CHECK_EVERY;
+        self.watches.next_check = now + OVERDUE_CHECK_INTERVAL;
         for at in 0..self.watches.cycles.len() {
-            if let State::Fired { at: set_at, answered: Some(answered) } = self.watches.cycles[at].state
+            if let CycleState::Fired { at: set_at, answered: Some(answered) } = self.watches.cycles[at].state
                 && now.saturating_sub(answered) > EVENT_TIMEOUT
             {
                 self.event_missing(at, set_at, now.saturating_sub(answered));
@@ -277,11 +277,14 @@ impl Traffic {
     pub(super) fn leave_watches(&mut self, now: Nanos) {
         for at in 0..self.watches.cycles.len() {
             match self.watches.cycles[at].state {
-                State::Fired { at: set_at, answered: Some(answered) } => {
+                CycleState::Fired { at: set_at, answered: Some(answered) } => {
                     self.event_missing(at, set_at, now.saturating_sub(answered));
                 }
                 // An unanswered request is already counted as a failure of its own.
-                State::Fired { answered: None, .. } | State::Free | State::Arming | State::Armed => {
+                CycleState::Fired { answered: None, .. }
+                | CycleState::Free
+                | CycleState::Arming
+                | CycleState::Armed => {
                     self.watches.end(at);
                 }
             }
@@ -290,15 +293,15 @@ impl Traffic {
 
     fn event_missing(&mut self, at: usize, set_at: Nanos, waited: Nanos) {
         self.watches.end(at);
-        self.recorder.failure(Operation::Event, NO_EVENT, set_at);
+        self.recorder.failure(Operation::Event, MISSING_EVENT_FAILURE, set_at);
         let words = format!(
             "{}: no event within {} of the answer to the set",
             self.watched_path(at),
             crate::units::show_nanos(waited)
         );
         if let Some(witness) = &mut self.witness {
-            witness.findings.violation("a watch never fired", || words.clone());
+            witness.findings.add_violation("a watch never fired", || words.clone());
         }
-        self.recorder.note(words);
+        self.recorder.add_note(words);
     }
 }

@@ -3,7 +3,7 @@
 
 use super::Witness;
 use crate::workload::{
-    layout::FIRST_BYTE,
+    layout::FILLER_BYTE,
     stamp::{Expectation, Stamp},
 };
 use std::{
@@ -26,7 +26,7 @@ impl Witness {
     }
 
     /// Checks a value that a read has returned. `key` is `None` for a watched znode.
-    pub fn value(&mut self, link: u64, key: Option<u64>, value: &[u8], stat: &Stat) {
+    pub fn check_value(&mut self, link: u64, key: Option<u64>, value: &[u8], stat: &Stat) {
         let znode = || key.map_or("a watched node".to_owned(), |key| format!("key {key}"));
         let (length, mzxid) = (stat.data_length, stat.mzxid);
         let show =
@@ -39,7 +39,7 @@ impl Witness {
             .map(|set| set.stamp);
         let expected = match acknowledged {
             Some(stamp) => self.values.value(stamp),
-            None if value.iter().all(|byte| *byte == FIRST_BYTE) => return,
+            None if value.iter().all(|byte| *byte == FILLER_BYTE) => return,
             // The value is too short for a stamp.
             None if value.len() < size_of::<Stamp>() => return,
             None => Stamp::read(value).and_then(|stamp| self.values.value(stamp)),
@@ -58,8 +58,8 @@ impl Witness {
 
     /// Checks a getChildren2 reply for a list that the load does not change. It must equal the first such
     /// reply.
-    pub(crate) fn listed(&mut self, link: u64, body: &[u8]) {
-        let Some(list) = self.listed_under_churn(link, body) else { return };
+    pub(crate) fn check_unchanged_list(&mut self, link: u64, body: &[u8]) {
+        let Some(list) = self.check_list_length(link, body) else { return };
         let first = *self.list.get_or_insert(list);
         self.findings.check(first == list, "a list that nobody changes has changed", || {
             format!(
@@ -70,7 +70,7 @@ impl Witness {
     }
 
     /// Checks a getChildren2 reply for a list that may change. Its length must agree with its stat.
-    pub(crate) fn listed_under_churn(&mut self, link: u64, body: &[u8]) -> Option<List> {
+    pub(crate) fn check_list_length(&mut self, link: u64, body: &[u8]) -> Option<List> {
         let mut decoder = Decoder::new(body);
         let read = decoder.texts("GetChildren2Response.children").and_then(|names| {
             let sum = names.iter().fold(0_u64, |sum, name| {
@@ -83,7 +83,7 @@ impl Witness {
         let (list, children) = match read {
             Ok(read) => read,
             Err(error) => {
-                self.findings.violation("a reply does not decode", || error.to_string());
+                self.findings.add_violation("a reply does not decode", || error.to_string());
                 return None;
             }
         };
@@ -115,8 +115,9 @@ mod tests {
         let stamp = Stamp::new(1, 7, 40);
         let honest = values.value(stamp).unwrap();
         let mut witness = Witness::of(values);
-        let read =
-            |witness: &mut Witness, value: &[u8]| witness.value(1, Some(5), value, &stat(9, 2, value.len()));
+        let read = |witness: &mut Witness, value: &[u8]| {
+            witness.check_value(1, Some(5), value, &stat(9, 2, value.len()))
+        };
         for value in [&honest[..], b"..........", b"", b"\x07\0\0"] {
             read(&mut witness, value);
         }
@@ -129,8 +130,8 @@ mod tests {
         read(&mut witness, &honest[..39]);
         read(&mut witness, b".....x....");
         assert_eq!(kinds(&witness), ["a read value is none that was written"]);
-        assert_eq!(witness.findings.count(), 5);
-        witness.value(1, None, &honest, &stat(9, 2, 41));
+        assert_eq!(witness.findings.violation_count(), 5);
+        witness.check_value(1, None, &honest, &stat(9, 2, 41));
         assert_eq!(kinds(&witness).len(), 2);
     }
 
@@ -141,10 +142,10 @@ mod tests {
         let (one, two) = (Stamp::new(0, 1, 40), Stamp::new(0, 2, 40));
         let (old, new) = (values.value(one).unwrap(), values.value(two).unwrap());
         let mut witness = Witness::of(values);
-        witness.set(1, 5, two, &stat(9, 2, 40), Zxid(9), "set");
-        witness.value(1, Some(5), &new, &stat(9, 2, 40));
-        assert_eq!(witness.findings.count(), 0);
-        witness.value(1, Some(5), &old, &stat(9, 2, 40));
+        witness.record_set(1, 5, two, &stat(9, 2, 40), Zxid(9), "set");
+        witness.check_value(1, Some(5), &new, &stat(9, 2, 40));
+        assert_eq!(witness.findings.violation_count(), 0);
+        witness.check_value(1, Some(5), &old, &stat(9, 2, 40));
         assert_eq!(kinds(&witness), ["a read value is none that was written"]);
     }
 
@@ -157,12 +158,12 @@ mod tests {
             out
         };
         let mut witness = Witness::default();
-        witness.listed(1, &body(&["a", "b"], 2));
-        witness.listed(2, &body(&["b", "a"], 2));
-        assert_eq!(witness.findings.count(), 0);
-        witness.listed(1, &body(&["a"], 2));
-        witness.listed(1, &body(&["a", "c"], 2));
-        witness.listed(1, b"\0\0");
+        witness.check_unchanged_list(1, &body(&["a", "b"], 2));
+        witness.check_unchanged_list(2, &body(&["b", "a"], 2));
+        assert_eq!(witness.findings.violation_count(), 0);
+        witness.check_unchanged_list(1, &body(&["a"], 2));
+        witness.check_unchanged_list(1, &body(&["a", "c"], 2));
+        witness.check_unchanged_list(1, b"\0\0");
         assert_eq!(
             kinds(&witness),
             [
