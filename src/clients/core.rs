@@ -146,7 +146,6 @@ impl Core {
         CommandRunner { context, reader, uplink, connections, watches, replies, listings }
     }
 
-    /// Which client core this is, from 0.
     pub(super) fn index(&self) -> u16 {
         self.connections.core
     }
@@ -221,7 +220,6 @@ impl Core {
         self.mark_dirty(id);
     }
 
-    /// Gives `reason` to a connection that is not closing yet.
     pub(super) fn close_if_open(&mut self, id: ConnectionId, reason: Disconnect<'_>) {
         if let Some(connection) = self.connections.get(id).filter(|connection| !connection.is_ending()) {
             self.context.close(connection, reason);
@@ -240,28 +238,29 @@ impl Core {
         let Some(mut connection) = self.connections.remove(id) else { return };
         self.context.counters.connections.decrement();
         self.context.memory.note_closed();
-        if let Some(ended) = self.listings.ended.upgrade() {
+        if let Some(ended) = self.listings.ended_connections.upgrade() {
             ended.push(operator::row(&connection, 0));
         }
         if connection.hold.early_bytes() > 0 {
             self.warn_if_input_was_stopped(&connection);
         }
-        self.replies.discard(&mut connection);
+        self.replies.discard_output(&mut connection);
         self.replies.note_freed(connection.input.capacity());
         self.replies.note_freed(connection.hold.early_bytes());
         self.load.forget_input(&mut connection.hold);
-        self.scheduler.forget(id, &mut connection.hold);
+        self.scheduler.forget_closed(id, &mut connection.hold);
         let now_ms = self.context.clock.now_ms();
         if let Some(audit) = &mut self.audit {
             audit.closed(id, now_ms);
         }
+        // If watches are left, `end_turn` frees the slot once it has removed them.
         if self.watches.close(&self.reader, id) {
             self.connections.free_slot(id.slot);
         }
         if self.compact_watches() {
             self.context.memory.set_freeing(true);
         }
-        departure::note(&self.context, &connection);
+        departure::record(&self.context, &connection);
         if self.connections.unbind_if(connection.session, id) {
             let touch = self.liveness.note_closed(&connection);
             self.uplink.send(Submission::Gone { connection: id, session: connection.session, heard: touch });
@@ -306,10 +305,11 @@ impl Core {
             Phase::Dead => (&[], Phase::Dead),
             _ if connection.translator.is_some() => keeper_output::output(&mut self.replies, connection)?,
             Phase::Finishing => {
-                let piece = self.replies.front(connection);
+                let piece = self.replies.next_to_send(connection);
+                // Only the last piece has the phase `Finishing`, after which the socket is closed.
                 (piece, if piece.len() < connection.output.len() { Phase::Serving } else { Phase::Finishing })
             }
-            phase => (self.replies.front(connection), phase),
+            phase => (self.replies.next_to_send(connection), phase),
         })
     }
 
@@ -360,7 +360,6 @@ impl Core {
         !self.is_stopping() && self.connections.get(id).is_some_and(|connection| connection.wants_input())
     }
 
-    /// Whether the connection has requests that wait for a retry.
     pub(super) fn is_waiting(&mut self, id: ConnectionId) -> bool {
         self.connections.get(id).is_some_and(|connection| connection.hold.is_waiting())
     }
@@ -384,7 +383,7 @@ impl Core {
     }
 
     /// Whether a connection waits for a retry.
-    pub fn has_held(&self) -> bool {
+    pub fn has_retries_due(&self) -> bool {
         self.scheduler.queued_count() > 0
     }
 
@@ -403,10 +402,10 @@ impl Core {
         self.update_charge(0);
         if self.scheduler.next_due_ns().is_some() {
             self.context.clock.refresh();
-            self.scheduler.run_timers(self.context.clock.now_ns());
+            self.scheduler.queue_due_timers(self.context.clock.now_ns());
         }
         // A queued read must not show a transaction before all of its events are written.
-        if (self.has_held() || self.context.memory.has_waiters()) && !self.downlink.is_interrupted() {
+        if (self.has_retries_due() || self.context.memory.has_waiters()) && !self.downlink.is_interrupted() {
             self.context.clock.refresh();
             self.retry_waiting();
         }
@@ -432,7 +431,7 @@ impl Core {
 
     /// Whether long work was left for the next turn, which therefore must not wait.
     pub(super) fn has_work_left(&self) -> bool {
-        self.replies.has_dirty()
+        self.replies.has_lazily_dirty()
             || self.replies.has_list_work()
             || self.scheduler.awaits_turn()
             || self.watches.is_freeing()
@@ -486,14 +485,14 @@ impl Core {
         self.sweep_at_cached_time();
     }
 
-    /// As [`Self::sweep`], without refreshing the clock.
     pub(super) fn sweep_at_cached_time(&mut self) {
         self.liveness.send_touches(&mut self.connections);
         let now_ms = self.context.clock.now_ms();
         let idle_from_ms = self.liveness.begin_sweep(now_ms);
         sweep::close_idle(&self.context, &mut self.connections, &mut self.replies, idle_from_ms);
         let CoreContext { shared, config, memory, counters, .. } = &self.context;
-        counters.readiness.report(shared.refusal_reason(config.connection_limits, memory.is_crowded()));
+        let refusal = shared.refusal_reason(config.connection_limits, memory.lacks_connection_room());
+        counters.readiness.report(refusal);
         if let Some(audit) = &mut self.audit {
             audit.sweep(now_ms);
         }
@@ -501,7 +500,7 @@ impl Core {
     }
 
     /// Appends to `out` the connections that have stopped waiting, so that their sockets are read again.
-    pub fn take_rearmed(&mut self, out: &mut Vec<ConnectionId>) {
-        out.append(&mut self.scheduler.rearmed);
+    pub fn take_ready_for_input(&mut self, out: &mut Vec<ConnectionId>) {
+        out.append(&mut self.scheduler.ready_for_input);
     }
 }

@@ -84,7 +84,7 @@ impl CommandRunner<'_> {
         if is_allowed && word == Word::Srvr && !status.serving {
             text.extend(self.context.registry().notice().map(|notice| format!("Reason: {notice}\n")));
         }
-        self.put_text(connection, text);
+        self.answer_and_close(connection, text);
     }
 
     /// Handles a command from another thread, such as the AdminServer's.
@@ -129,13 +129,13 @@ impl CommandRunner<'_> {
             let session = |slot| Some(self.connections.at(slot)?.session);
             if collection.gather.word() == Word::Wchs {
                 let counts = collection.watches.counts(self.context.config.client_cores);
-                self.watches.count_piece(&mut collection.uncopied, counts, session);
+                self.watches.count_piece(&mut collection.uncopied_paths, counts, session);
             } else {
-                let piece = self.watches.list_piece(&mut collection.uncopied, session);
+                let piece = self.watches.list_piece(&mut collection.uncopied_paths, session);
                 if collection.gather.take_bytes(piece.bytes()) {
                     collection.watches.push(piece);
                 } else {
-                    collection.uncopied = 0..0;
+                    collection.uncopied_paths = 0..0;
                 }
             }
         });
@@ -151,7 +151,7 @@ impl CommandRunner<'_> {
         if let Some(task) = gather.task() {
             match task {
                 OperatorTask::Scan(piece) => operator::scan(self.connections, self.watches, piece),
-                OperatorTask::ReportEnds(ended) => self.listings.ended = ended.clone(),
+                OperatorTask::ReportEnds(ended) => self.listings.ended_connections = ended.clone(),
                 OperatorTask::Shed { percentage, count } => {
                     count.fetch_add(operator::shed(self.connections, self.replies, *percentage), Relaxed);
                 }
@@ -169,7 +169,7 @@ impl CommandRunner<'_> {
                     self.connections.iter().map(|connection| operator::status(connection)).collect();
             }
             Needs::Watches => {
-                return self.listings.collect(gather, self.watches.table().path_indices());
+                return self.listings.begin_collecting(gather, self.watches.table().path_indices());
             }
         }
         self.complete_rows(gather, rows);
@@ -207,13 +207,12 @@ impl CommandRunner<'_> {
     fn finish_command(&mut self, id: ConnectionId, text: String) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
         if connection.phase() == Phase::Collecting {
-            self.put_text(&mut connection, text);
+            self.answer_and_close(&mut connection, text);
         }
         self.replies.put_back(self.connections, connection);
     }
 
-    /// Writes the text of a four-letter command and closes after it.
-    fn put_text(&mut self, connection: &mut Connection, text: String) {
+    fn answer_and_close(&mut self, connection: &mut Connection, text: String) {
         self.replies.write_text(&self.context.memory, connection, text);
         self.context.finish(connection, Disconnect::CommandAnswered);
     }

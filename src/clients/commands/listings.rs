@@ -25,8 +25,8 @@ use std::{
 /// A listing to which this core adds its watches.
 pub(crate) struct Collection {
     pub(crate) gather: Arc<Gather>,
-    /// The indices of the watch table that are not copied yet.
-    pub(crate) uncopied: Range<u32>,
+    /// Indices into the watch table.
+    pub(crate) uncopied_paths: Range<u32>,
     pub(crate) watches: WatchListing,
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct Listings {
     /// Bytes that this core has allocated for listings, which other threads free.
     allocated: Vec<(Weak<Gather>, usize)>,
     /// Collects the connections that close while the AdminServer measures the load of each address.
-    pub(crate) ended: Weak<EndedConnections>,
+    pub(crate) ended_connections: Weak<EndedConnections>,
 }
 
 impl Listings {
@@ -66,7 +66,6 @@ impl Listings {
         Self { renderer: Some(Renderer { tasks, doorbell, sender, results }), ..Self::default() }
     }
 
-    /// Whether any listing is in one of the three stages.
     pub(crate) fn is_active(&self) -> bool {
         self.waiting.len() + self.collecting.len() + self.rendering > 0
     }
@@ -79,32 +78,29 @@ impl Listings {
         !self.collecting.is_empty()
     }
 
-    /// Queues a listing for stage 1.
     pub(crate) fn enqueue(&mut self, gather: Arc<Gather>) {
         self.waiting.retain(|gather| !Gather::is_abandoned(gather));
         self.waiting.push_back(gather);
     }
 
-    /// Takes the oldest waiting listing, if `may_begin` returns true for it.
     pub(crate) fn begin_next(&mut self, may_begin: impl FnOnce(&Arc<Gather>) -> bool) -> Option<Arc<Gather>> {
         while self.waiting.pop_front_if(|gather| Gather::is_abandoned(gather)).is_some() {}
         self.waiting.pop_front_if(|gather| may_begin(gather))
     }
 
-    /// Begins stage 2.
-    pub(crate) fn collect(&mut self, gather: Arc<Gather>, uncopied: Range<u32>) {
-        self.collecting.push_back(Collection { gather, uncopied, watches: WatchListing::default() });
+    pub(crate) fn begin_collecting(&mut self, gather: Arc<Gather>, uncopied_paths: Range<u32>) {
+        self.collecting.push_back(Collection { gather, uncopied_paths, watches: WatchListing::default() });
     }
 
     /// Lets `copy` add a piece to the oldest collection. Returns that collection if it is complete then.
     pub(crate) fn collect_piece(&mut self, copy: impl FnOnce(&mut Collection)) -> Option<Collection> {
         copy(self.collecting.front_mut()?);
-        let done = self.collecting.pop_front_if(|collection| collection.uncopied.is_empty())?;
+        let done = self.collecting.pop_front_if(|collection| collection.uncopied_paths.is_empty())?;
         self.allocated.push((Arc::downgrade(&done.gather), done.watches.bytes()));
         Some(done)
     }
 
-    /// Begins stage 3. Returns the text at once if there is no thread for it, and otherwise `None`.
+    /// Renders on a background thread. Returns the text at once if there is no thread for it.
     pub(crate) fn render(
         &mut self,
         connection: ConnectionId,

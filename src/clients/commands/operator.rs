@@ -88,7 +88,7 @@ pub(super) fn status(connection: &Connection) -> ConnectionStatus {
             latency_ms: [
                 ms(stats.last_latency_ns),
                 ms(stats.min_latency_ns),
-                ms(stats.latency_sum_ns.checked_div(stats.answered).unwrap_or(0)),
+                ms(stats.latency_sum_ns.checked_div(stats.latency_count).unwrap_or(0)),
                 ms(stats.max_latency_ns),
             ],
         }),

@@ -2,11 +2,9 @@
 
 use zkfast_config::calendar;
 
-/// The timestamps of one connection.
 #[derive(Debug)]
 pub(crate) struct ConnectionActivity {
-    /// Whether the connection is in the core's list of sessions to touch.
-    pub(crate) is_touched: bool,
+    pub(crate) has_unsent_touch: bool,
     pub(crate) last_packet_ms: u64,
     /// When the connection last sent, began to finish, or received with nothing left to send. Unsent output
     /// has not moved since. The idle time counts from here.
@@ -17,10 +15,9 @@ pub(crate) struct ConnectionActivity {
 }
 
 impl ConnectionActivity {
-    /// The timestamps of a connection that is accepted now.
     pub(crate) fn new(now_ms: u64) -> Self {
         Self {
-            is_touched: false,
+            has_unsent_touch: false,
             last_packet_ms: now_ms,
             last_io_ms: now_ms,
             accepted_ms: now_ms,
@@ -28,7 +25,6 @@ impl ConnectionActivity {
         }
     }
 
-    /// When the connection last received or sent anything.
     pub(crate) fn last_active_ms(&self) -> u64 {
         self.last_io_ms.max(self.last_packet_ms)
     }

@@ -338,7 +338,7 @@ impl Connection {
     /// soon without this call. The caller schedules the flush that closes the socket.
     #[track_caller]
     pub(crate) fn close(&mut self, counters: &CoreCounters, reason: Disconnect<'_>, when: Closing) {
-        let is_second = self.is_ending();
+        let was_closing = self.is_ending();
         match (self.phase, when) {
             (Phase::Dead, _) | (Phase::Finishing, Closing::AfterOutput { .. }) => return,
             (_, Closing::AtOnce) => self.phase = Phase::Dead,
@@ -350,7 +350,7 @@ impl Connection {
         self.end_reason.get_or_insert(reason.row().0 as u8);
         self.input = Vec::new();
         let (peer, session, identities) = (self.peer, self.session, &self.identities[..]);
-        record(counters, reason, Client { peer, session, identities, is_second, line: LogLine::Always });
+        record(counters, reason, Client { peer, session, identities, was_closing, line: LogLine::Always });
     }
 
     /// The name of the first reason for which it was closed.
@@ -362,10 +362,10 @@ impl Connection {
 /// Records the end of a socket that has no [`Connection`]. The caller drops the socket.
 #[track_caller]
 pub(crate) fn refuse(counters: &CoreCounters, peer: SocketAddr, reason: Disconnect<'_>, line: LogLine) {
-    record(counters, reason, Client { peer, session: SessionId(0), identities: &[], is_second: false, line });
+    let client = Client { peer, session: SessionId(0), identities: &[], was_closing: false, line };
+    record(counters, reason, client);
 }
 
-/// Whether a close is logged.
 #[derive(Clone, Copy)]
 pub(crate) enum LogLine {
     Always,
@@ -373,14 +373,12 @@ pub(crate) enum LogLine {
     Throttled(Option<u64>),
 }
 
-/// The client that is disconnected.
 struct Client<'a> {
     peer: SocketAddr,
     session: SessionId,
     identities: &'a [Id<'static>],
-    /// Whether the connection was already closing after its output, and so is counted. It now loses that
-    /// output.
-    is_second: bool,
+    /// The connection was to close after its output, and is counted already. It now loses that output.
+    was_closing: bool,
     line: LogLine,
 }
 
@@ -389,7 +387,7 @@ struct Client<'a> {
 #[inline(never)]
 fn record(counters: &CoreCounters, reason: Disconnect<'_>, client: Client<'_>) {
     let (index, mut level, tallies) = reason.row();
-    if client.is_second {
+    if client.was_closing {
         // No metric shows this reason, so the log must.
         level = level.min(Level::Info);
     } else {

@@ -67,7 +67,7 @@ pub(crate) struct Resumed {
     /// The newest zxid that its client had seen before.
     pub(crate) seen: Zxid,
     /// Pings may overtake the requests that began up to this time, in nanoseconds of the server's clock.
-    pub(crate) passed_until_ns: u64,
+    pub(crate) pings_pass_until_ns: u64,
 }
 
 /// Statistics of one connection, for `cons`.
@@ -76,22 +76,19 @@ pub(crate) struct ConnectionStats {
     /// The numbers of packets.
     pub(crate) received: u64,
     pub(crate) sent: u64,
-    /// Operation of the last answered request.
     pub(crate) last_op: i32,
     /// The xid of the last answered request. The negative xids of pings and the like are skipped
     /// (`ServerCnxn.updateStatsForResponse`).
     pub(crate) last_cxid: i32,
-    /// zxid of the last reply.
     pub(crate) last_zxid: Zxid,
     /// When the last reply was encoded, nanoseconds of the server's clock.
     pub(crate) last_response_ns: u64,
     pub(crate) last_latency_ns: u64,
-    /// Meaningless while `answered` is 0.
+    /// Meaningless while `latency_count` is 0.
     pub(crate) min_latency_ns: u64,
     pub(crate) max_latency_ns: u64,
     pub(crate) latency_sum_ns: u64,
-    /// Number of replies with a latency.
-    pub(crate) answered: u64,
+    pub(crate) latency_count: u64,
 }
 
 impl ConnectionStats {
@@ -104,8 +101,7 @@ impl ConnectionStats {
         *self = Self { last_zxid: Zxid(-1), ..Self::new() };
     }
 
-    /// Records a reply.
-    pub(crate) fn note(&mut self, op: i32, cxid: i32, zxid: Zxid, latency_ns: u64, now_ns: u64) {
+    pub(crate) fn note_reply(&mut self, op: i32, cxid: i32, zxid: Zxid, latency_ns: u64, now_ns: u64) {
         self.last_op = op;
         if cxid >= 0 {
             self.last_cxid = cxid;
@@ -114,10 +110,10 @@ impl ConnectionStats {
         self.last_response_ns = now_ns;
         self.last_latency_ns = latency_ns;
         self.min_latency_ns =
-            if self.answered == 0 { latency_ns } else { self.min_latency_ns.min(latency_ns) };
+            if self.latency_count == 0 { latency_ns } else { self.min_latency_ns.min(latency_ns) };
         self.max_latency_ns = self.max_latency_ns.max(latency_ns);
         self.latency_sum_ns += latency_ns;
-        self.answered += 1;
+        self.latency_count += 1;
     }
 }
 
@@ -126,7 +122,6 @@ impl ConnectionStats {
 pub(crate) struct Connection {
     pub(crate) id: ConnectionId,
     pub(crate) peer: SocketAddr,
-    /// Whether the connection uses TLS.
     pub(crate) is_secure: bool,
     /// Private, so that a connection ends only with a reason (`close.rs`).
     phase: Phase,
@@ -134,7 +129,7 @@ pub(crate) struct Connection {
     end_reason: Option<u8>,
     /// Its session, 0 before there is one.
     pub(crate) session: SessionId,
-    /// Whether a transaction created the session for this connection, which thus did not resume one.
+    /// Whether a transaction created the session for this connection. False for a resumed session.
     pub(crate) has_created_session: bool,
     pub(crate) resumed: Option<Box<Resumed>>,
     /// Negotiated timeout, milliseconds.
@@ -142,7 +137,7 @@ pub(crate) struct Connection {
     /// The client's authenticated identities. Its writes in flight share them (G16).
     pub(crate) identities: Arc<[Id<'static>]>,
     /// From this time of the core's clock on, a write adds a line to the session log.
-    pub(crate) next_record_ns: u64,
+    pub(crate) next_session_log_ns: u64,
     /// Watch events that the client missed while it was disconnected, and may not read yet.
     pub(crate) withheld: Option<Box<Withheld>>,
     /// `None` unless `maxClientRequestsPerSecond` is set.
@@ -158,15 +153,12 @@ pub(crate) struct Connection {
     pub(crate) output: OutBuffer,
     /// Present if the client has chosen one of ClickHouse Keeper's framings.
     pub(crate) translator: Option<Box<Translator>>,
-    /// Unanswered requests.
     pub(crate) outstanding: Outstanding,
     /// Whether it waits, and why.
     pub(crate) hold: Hold,
-    /// When it last received and sent.
     pub(crate) activity: ConnectionActivity,
     /// The bytes that it has received and sent.
     pub(crate) traffic_bytes: u64,
-    /// For `cons`.
     pub(crate) stats: ConnectionStats,
 }
 
@@ -187,7 +179,7 @@ impl Connection {
             session: SessionId(0),
             timeout_ms: 0,
             identities: Arc::new([Id::of_address(peer.ip())]),
-            next_record_ns: 0,
+            next_session_log_ns: 0,
             withheld: None,
             keeper: None,
             rate_limit: None,
@@ -216,7 +208,7 @@ impl Connection {
         }
         self.outstanding.keep_identities(&self.identities);
         self.identities = Arc::from(identities);
-        self.next_record_ns = 0;
+        self.next_session_log_ns = 0;
     }
 
     /// The bytes of its unanswered requests, their reserved replies, a large request that is partly read, and
@@ -243,7 +235,7 @@ impl Connection {
     }
 
     /// The touch that reports the connection's last packet to the pipeline.
-    pub(crate) fn touched(&self) -> Touched {
+    pub(crate) fn last_touch(&self) -> Touched {
         Touched {
             connection: self.id,
             session: self.session,
@@ -264,7 +256,6 @@ impl Connection {
         assert!(!self.is_ending(), "a close needs a reason");
     }
 
-    /// Whether more input would be handled now.
     pub(crate) fn wants_input(&self) -> bool {
         matches!(self.phase, Phase::Fresh | Phase::Serving) && !self.hold.is_waiting()
     }
@@ -319,7 +310,6 @@ struct Slot {
     is_used: bool,
 }
 
-/// The connections of one core.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
     /// The index of their client core.
@@ -361,12 +351,10 @@ impl Connections {
         (entry.generation == id.generation).then_some(entry.connection.as_deref_mut()).flatten()
     }
 
-    /// The number of slots, used or free.
     pub(crate) fn slot_count(&self) -> usize {
         self.slots.len()
     }
 
-    /// The connection in this slot, if there is one.
     pub(crate) fn at(&mut self, slot: u32) -> Option<&mut Connection> {
         self.slots.get_mut(slot as usize)?.connection.as_deref_mut()
     }
@@ -394,7 +382,7 @@ impl Connections {
         Some(connection)
     }
 
-    /// The slot of a removed connection may be used again, under another generation.
+    /// Lets a new connection use the slot of a removed one, under another generation.
     pub(crate) fn free_slot(&mut self, slot: u32) {
         self.free.push(slot);
     }
@@ -432,8 +420,8 @@ mod tests {
     #[test]
     fn ping_does_not_update_last_cxid() {
         let mut stats = ConnectionStats::new();
-        stats.note(3, 7, Zxid(5), 10, 100);
-        stats.note(11, -2, Zxid(6), 20, 200);
+        stats.note_reply(3, 7, Zxid(5), 10, 100);
+        stats.note_reply(11, -2, Zxid(6), 20, 200);
         assert_eq!((stats.last_op, stats.last_cxid, stats.last_zxid), (11, 7, Zxid(6)));
     }
 

@@ -17,7 +17,6 @@ use std::{collections::VecDeque, sync::Arc};
 use zkfast_tree::Answer;
 use zkfast_wire::{Id, OpCode, Xid};
 
-/// An unanswered request.
 #[derive(Debug)]
 pub(crate) struct QueuedRequest {
     pub(crate) xid: Xid,
@@ -54,7 +53,7 @@ pub(crate) enum WaitsFor {
     /// Reaching the head, to fail with ThrottledOp because it was held back for too long (R8).
     Throttled,
     /// Reaching the head, to fail with Unimplemented. The connection then closes (C25).
-    Refusal,
+    Unimplemented,
     /// Reaching the head. The answer has arrived already.
     Answered(Outcome),
 }
@@ -75,7 +74,7 @@ impl WaitsFor {
     }
 
     /// The operation and body, if the request is a read that the core has not begun.
-    pub(crate) fn read(&self) -> Option<(OpCode, &Bytes)> {
+    pub(crate) fn as_read(&self) -> Option<(OpCode, &Bytes)> {
         match self {
             Self::Local(op, body) => Some((*op, body)),
             Self::LocalAs(kept) => Some((kept.0, &kept.1)),
@@ -107,7 +106,7 @@ pub(crate) const BARRIER_BYTES: usize = 1 << 30;
 #[derive(Debug, Default)]
 pub(crate) struct Outstanding {
     queue: VecDeque<QueuedRequest>,
-    /// The sum of their costs.
+    /// The sum of the requests' costs.
     cost: u32,
     /// The sum of the bodies of the writes.
     write_bytes: u32,
@@ -133,7 +132,7 @@ impl Outstanding {
 
     /// Records that the newest request is a submitted write. Returns the bytes of replies that this reserves.
     #[inline]
-    pub(crate) fn note_submitted(&mut self) -> usize {
+    pub(crate) fn note_write_submitted(&mut self) -> usize {
         self.write_bytes += self.queue.back().expect("the write is queued").body_bytes;
         self.passed = self.queue.len() as u32;
         self.estimated = self.passed;
@@ -143,7 +142,7 @@ impl Outstanding {
 
     /// Reverses [`Self::pop`], for a request that no write has passed.
     pub(crate) fn push_front(&mut self, request: QueuedRequest) {
-        assert!(!self.has_write(), "a read before a write is answered at once");
+        assert!(!self.has_submitted_write(), "a read before a write is answered at once");
         self.cost += request.cost;
         if self.estimated > 0 {
             self.estimated += 1;
@@ -177,7 +176,6 @@ impl Outstanding {
         self.reserved_bytes as usize
     }
 
-    /// The size of the submitted writes, bytes.
     pub(crate) fn write_bytes(&self) -> usize {
         self.write_bytes as usize
     }
@@ -190,8 +188,7 @@ impl Outstanding {
         self.queue.is_empty()
     }
 
-    /// Whether the client's last request is a closeSession.
-    pub(crate) fn ends_session(&self) -> bool {
+    pub(crate) fn ends_with_close_session(&self) -> bool {
         self.queue
             .back()
             .is_some_and(|newest| matches!(newest.waits_for, WaitsFor::Write(OpCode::CloseSession)))
@@ -208,7 +205,7 @@ impl Outstanding {
     }
 
     /// Records the end of the input, if the connection is resuming. Returns whether it is.
-    pub(crate) fn end_input(&mut self) -> bool {
+    pub(crate) fn note_end_of_input(&mut self) -> bool {
         let is_resuming = self.is_resuming();
         if is_resuming {
             self.queue[0].waits_for = WaitsFor::Resumption { is_input_over: true };
@@ -216,7 +213,6 @@ impl Outstanding {
         is_resuming
     }
 
-    /// The request that may be answered next.
     pub(crate) fn head(&self) -> Option<&QueuedRequest> {
         self.queue.front()
     }
@@ -249,7 +245,6 @@ impl Outstanding {
         Some(request)
     }
 
-    /// Records that the getEphemerals at the head was submitted.
     pub(crate) fn note_ephemerals_submitted(&mut self) {
         self.queue.front_mut().expect("it is the head").waits_for = WaitsFor::Ephemerals;
     }
@@ -277,17 +272,16 @@ impl Outstanding {
         }
     }
 
-    /// Whether the queue has a submitted write. That write has then passed the head, and the request that
-    /// [`Self::pop`] returned last.
+    /// If true, a write has passed the head, and the request that [`Self::pop`] returned last.
     #[inline]
-    pub(crate) fn has_write(&self) -> bool {
+    pub(crate) fn has_submitted_write(&self) -> bool {
         self.passed > 0
     }
 
     /// Whether an unanswered read precedes the request at `position`.
     pub(crate) fn has_read_before(&self, position: usize) -> bool {
         let is_read =
-            |waits_for: &WaitsFor| waits_for.read().is_some() || matches!(waits_for, WaitsFor::Ephemerals);
+            |waits_for: &WaitsFor| waits_for.as_read().is_some() || matches!(waits_for, WaitsFor::Ephemerals);
         self.queue.range(..position).any(|request| is_read(&request.waits_for))
     }
 
@@ -306,9 +300,9 @@ impl Outstanding {
     }
 
     /// Stores the answer of the request at `position`, until that request reaches the head of the queue.
-    pub(crate) fn keep(&mut self, position: usize, outcome: impl FnOnce(WaitsFor) -> Outcome) {
+    pub(crate) fn store_answer(&mut self, position: usize, outcome: impl FnOnce(WaitsFor) -> Outcome) {
         let request = &mut self.queue[position];
-        let waits_for = std::mem::replace(&mut request.waits_for, WaitsFor::Refusal);
+        let waits_for = std::mem::replace(&mut request.waits_for, WaitsFor::Unimplemented);
         request.waits_for = WaitsFor::Answered(outcome(waits_for));
     }
 
@@ -316,13 +310,11 @@ impl Outstanding {
         self.cost as usize
     }
 
-    /// The requests, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &QueuedRequest> {
         self.queue.iter()
     }
 
-    /// Frees the queue's memory if it is empty.
-    pub(crate) fn shrink(&mut self) {
+    pub(crate) fn free_if_empty(&mut self) {
         if self.queue.is_empty() && self.queue.capacity() > Self::SLOTS_IDLE_MAX {
             self.queue = VecDeque::new();
         }

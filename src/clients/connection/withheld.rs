@@ -9,7 +9,6 @@ const ENTRY_BYTES: usize = 48;
 /// A znode's path, and the wire number of an `EventKind`.
 type Missed = (Box<str>, i32);
 
-/// The withheld changes of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Withheld {
     pub(crate) changes: BTreeSet<Missed>,

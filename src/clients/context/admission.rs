@@ -18,12 +18,10 @@ pub(crate) struct Admission {
 #[derive(Debug)]
 struct Bucket {
     tokens: i64,
-    /// When tokens were last added.
-    filled_ms: u64,
+    filled_at_ms: u64,
     /// The probability that a handshake is refused although there are tokens.
     drop_probability: f64,
-    /// When that probability was last adjusted.
-    adjusted_ms: u64,
+    adjusted_at_ms: u64,
     random: Rng,
 }
 
@@ -31,8 +29,13 @@ impl Admission {
     /// A full bucket.
     pub(crate) fn new(rules: ConnectionThrottle, seed: u64) -> Self {
         let random = Rng::with_seed(seed);
-        let bucket =
-            Bucket { tokens: rules.tokens, filled_ms: 0, drop_probability: 0.0, adjusted_ms: 0, random };
+        let bucket = Bucket {
+            tokens: rules.tokens,
+            filled_at_ms: 0,
+            drop_probability: 0.0,
+            adjusted_at_ms: 0,
+            random,
+        };
         Self { rules, bucket: Mutex::new(bucket) }
     }
 
@@ -44,14 +47,14 @@ impl Admission {
             return true;
         }
         let mut bucket = locked(&self.bucket);
-        let elapsed_ms = i64::try_from(now_ms.saturating_sub(bucket.filled_ms)).unwrap_or(i64::MAX);
+        let elapsed_ms = i64::try_from(now_ms.saturating_sub(bucket.filled_at_ms)).unwrap_or(i64::MAX);
         if elapsed_ms > rules.fill_time_ms {
             let refill = elapsed_ms.saturating_mul(rules.fill_count) / rules.fill_time_ms;
             bucket.tokens = bucket.tokens.saturating_add(refill).min(rules.tokens);
-            bucket.filled_ms = now_ms;
+            bucket.filled_at_ms = now_ms;
         }
         // A freeze time of -1 disables the random refusals.
-        if rules.freeze_time_ms != -1 && bucket.is_dropped(rules, now_ms) {
+        if rules.freeze_time_ms != -1 && bucket.drops_at_random(rules, now_ms) {
             return false;
         }
         let cost = if is_new { rules.new_session_tokens } else { rules.renewed_session_tokens };
@@ -64,17 +67,17 @@ impl Admission {
 }
 
 impl Bucket {
-    /// Whether to refuse a handshake at random. Once per `connection_throttle_freeze_time`, the probability
-    /// rises if the bucket is empty, and falls if it is full.
-    fn is_dropped(&mut self, rules: &ConnectionThrottle, now_ms: u64) -> bool {
+    /// Once per `connection_throttle_freeze_time`, the probability rises if the bucket is empty, and falls if
+    /// it is within `connection_throttle_decrease_ratio` of full.
+    fn drops_at_random(&mut self, rules: &ConnectionThrottle, now_ms: u64) -> bool {
         let missing = rules.tokens - self.tokens;
-        if now_ms.saturating_sub(self.adjusted_ms) > rules.freeze_time_ms.unsigned_abs() {
+        if now_ms.saturating_sub(self.adjusted_at_ms) > rules.freeze_time_ms.unsigned_abs() {
             if missing == rules.tokens {
                 self.drop_probability = (self.drop_probability + rules.drop_increase).min(1.0);
             } else if missing as f64 <= (rules.tokens as f64 * rules.decrease_ratio).round() {
                 self.drop_probability = (self.drop_probability - rules.drop_decrease).max(0.0);
             }
-            self.adjusted_ms = now_ms;
+            self.adjusted_at_ms = now_ms;
         }
         self.random.f64() < self.drop_probability
     }

@@ -34,7 +34,7 @@ pub(crate) struct AheadClients {
 
 impl AheadClients {
     /// Records a refusal. Returns whether the client has been refused for its whole session timeout.
-    pub(crate) fn refuse(&mut self, session: SessionId, seen: Zxid, timeout_ms: u64, now_ms: u64) -> bool {
+    pub(crate) fn record(&mut self, session: SessionId, seen: Zxid, timeout_ms: u64, now_ms: u64) -> bool {
         if now_ms >= self.next_generation_ms {
             self.older = std::mem::take(&mut self.newer);
             self.next_generation_ms = now_ms + PAUSE_MS_MAX;
@@ -72,7 +72,7 @@ mod tests {
             let mut clients = AheadClients::default();
             let mut is_over = false;
             for (seconds, zxid) in attempts {
-                is_over = clients.refuse(SessionId(1), Zxid(*zxid), 10_000, seconds * 1000);
+                is_over = clients.record(SessionId(1), Zxid(*zxid), 10_000, seconds * 1000);
             }
             assert_eq!(is_over, expected, "{attempts:?}");
         }
@@ -83,7 +83,7 @@ mod tests {
         let mut clients = AheadClients::default();
         let mut round = |now_ms| {
             let sessions = (0..2 * SESSIONS_MAX as i64).map(SessionId);
-            sessions.filter(|session| clients.refuse(*session, Zxid(7), 2, now_ms)).count()
+            sessions.filter(|session| clients.record(*session, Zxid(7), 2, now_ms)).count()
         };
         assert_eq!([0, 1, 2].map(&mut round), [0, 0, SESSIONS_MAX]);
     }

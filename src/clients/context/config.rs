@@ -36,7 +36,6 @@ pub struct CoreConfig {
     /// Timeouts of sessions and connections.
     pub timeouts: ClientTimeouts,
     pub(crate) connection_limits: ConnectionLimits,
-    /// Which four-letter commands are answered.
     pub(crate) whitelist: Whitelist,
     /// Authentication and ACLs.
     pub access: AccessRules,
@@ -94,7 +93,6 @@ pub struct ClientTimeouts {
     pub(crate) tls_detection: Duration,
 }
 
-/// How many connections are accepted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionLimits {
     /// `maxClientCnxns`: connections of one address, 0 for any number (R3).
@@ -120,15 +118,14 @@ pub struct AccessRules {
     pub(crate) any_sasl_user: Option<String>,
 }
 
-/// Which requests are logged.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestReporting {
-    /// The audit log, if there is one.
     pub(crate) audit: Option<AuditSender>,
     /// `request.warningthresholdms`, in nanoseconds: a request that took longer is logged.
     pub(crate) slow_request_ns: u64,
     /// The pipeline's timestamps of transactions, for the lines of slow requests.
     pub(crate) stage_times: Option<Arc<StageTimes>>,
+    /// The log of the sessions that write, for `zkfast history`.
     pub(crate) sessions: Option<SessionRecorder>,
 }
 

@@ -23,7 +23,7 @@ const SHORT_READ_BYTES: usize = 4 << 10;
 
 /// Handles an incomplete frame that begins with `bytes`. If the frame is large, its memory is reserved before
 /// more of it is read.
-pub(crate) fn await_rest(
+pub(crate) fn reserve_frame(
     context: &CoreContext,
     load: &mut Load,
     connection: &mut Connection,
@@ -67,18 +67,17 @@ pub(crate) fn read_bytes(
 /// Whether `largeRequestMaxBytes` allows one more large request beside those that the server holds (R2).
 pub(crate) fn has_room_for_large(context: &CoreContext, bytes: usize) -> bool {
     // Only bodies are counted, but the header makes no difference at these sizes.
-    let held = context.shared.large_bytes.load(Relaxed);
+    let held = context.shared.large_request_bytes.load(Relaxed);
     held + bytes <= context.config.protection.large_requests_bytes_max
 }
 
-/// Counts a request that enters its connection's queue.
 #[inline]
-pub(crate) fn count(context: &CoreContext, load: &mut Load, request: &QueuedRequest) {
+pub(crate) fn count_request(context: &CoreContext, load: &mut Load, request: &QueuedRequest) {
     let body_bytes = request.body_bytes as usize;
     load.add_request(body_bytes, request.waits_for.is_write());
     context.counters.outstanding.increment();
     if context.config.protection.is_large(body_bytes + HEADER_BYTES) {
-        context.shared.large_bytes.fetch_add(body_bytes, Relaxed);
+        context.shared.large_request_bytes.fetch_add(body_bytes, Relaxed);
     }
 }
 
@@ -89,7 +88,7 @@ pub(crate) fn pop_request(
     load: &mut Load,
     connection: &mut Connection,
 ) -> Option<QueuedRequest> {
-    let is_passed = connection.outstanding.has_write();
+    let is_passed = connection.outstanding.has_submitted_write();
     let request = connection.outstanding.pop()?;
     if is_passed {
         load.release_replies(request.reply_bytes as usize);
@@ -105,7 +104,7 @@ fn release(context: &CoreContext, load: &mut Load, request: &QueuedRequest) {
     let body_bytes = request.body_bytes as usize;
     load.remove_request(body_bytes, request.waits_for.is_write());
     if context.config.protection.is_large(body_bytes + HEADER_BYTES) {
-        context.shared.large_bytes.fetch_sub(body_bytes, Relaxed);
+        context.shared.large_request_bytes.fetch_sub(body_bytes, Relaxed);
     }
 }
 

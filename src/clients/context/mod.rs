@@ -35,12 +35,10 @@ pub(crate) struct CoreContext {
 }
 
 impl CoreContext {
-    /// The metrics of all cores.
     pub(crate) fn registry(&self) -> &MetricsRegistry {
         &self.shared.registry
     }
 
-    /// The lease under which this server answers clients.
     pub(crate) fn lease(&self) -> &Lease {
         &self.shared.lease
     }
@@ -60,8 +58,8 @@ impl CoreContext {
     /// Adds the connection to the session log, which names the clients in `zkfast history`. Call before a
     /// write that follows `view`.
     #[cold]
-    pub(crate) fn record_writer(&self, connection: &mut Connection, view: Zxid) {
-        connection.next_record_ns = self.config.reporting.sessions.as_ref().map_or(u64::MAX, |log| {
+    pub(crate) fn add_to_session_log(&self, connection: &mut Connection, view: Zxid) {
+        connection.next_session_log_ns = self.config.reporting.sessions.as_ref().map_or(u64::MAX, |log| {
             self.clock.now_ns()
                 + log.record((connection.session, view, connection.peer, Arc::clone(&connection.identities)))
         });
@@ -78,7 +76,7 @@ impl CoreContext {
         read_at_ns: u64,
     ) -> u64 {
         let latency_ns = self.clock.now_ns().saturating_sub(read_at_ns);
-        connection.stats.note(op.to_i32(), xid.0, view, latency_ns, self.clock.now_ns());
+        connection.stats.note_reply(op.to_i32(), xid.0, view, latency_ns, self.clock.now_ns());
         latency_ns
     }
 }

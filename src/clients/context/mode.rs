@@ -1,6 +1,5 @@
 //! The serving modes of a client core, and the transitions between them.
 
-/// The serving mode of a client core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ServingMode {
     /// Clients read and write: always on a standalone server, and on a member that has a role.

@@ -37,7 +37,7 @@ pub struct SharedCoreState {
     /// For `maxClientRequestsPerSecond`.
     pub(crate) schedules: Schedules,
     /// Bytes of large requests in the server (R2); untouched while there are none.
-    pub(super) large_bytes: AtomicUsize,
+    pub(super) large_request_bytes: AtomicUsize,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) reloads: Reloads,
     pub(crate) departures: Arc<Departures>,
@@ -57,7 +57,6 @@ struct ConnectionCounts {
     by_core: Vec<u32>,
 }
 
-/// Why a connection was refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Refused {
     /// `maxClientCnxns` (R3).
@@ -96,7 +95,7 @@ impl SharedCoreState {
             reloads: Reloads::default(),
             departures: Arc::default(),
             schedules: Schedules::default(),
-            large_bytes: AtomicUsize::new(0),
+            large_request_bytes: AtomicUsize::new(0),
             ahead: Mutex::default(),
             counts: Mutex::default(),
             listing: Mutex::default(),
@@ -114,11 +113,10 @@ impl SharedCoreState {
         may_begin
     }
 
-    /// Whether memory allows a connection from `host`. `is_crowded` means that only spare connections are
-    /// left.
-    pub(crate) fn has_memory_for(&self, host: IpAddr, is_crowded: bool) -> bool {
+    /// Whether memory allows a connection from `host`. If the ledger `lacks_room`, only spare ones are left.
+    pub(crate) fn has_memory_for(&self, host: IpAddr, lacks_room: bool) -> bool {
         let mut counts = locked(&self.counts);
-        counts.before_shortage = if is_crowded { counts.before_shortage.min(counts.all) } else { counts.all };
+        counts.before_shortage = if lacks_room { counts.before_shortage.min(counts.all) } else { counts.all };
         counts.all < counts.before_shortage + SPARE_CONNECTIONS
             || counts.by_host.get(&host).is_none_or(|own| *own < SPARE_PER_HOST)
     }
@@ -128,12 +126,12 @@ impl SharedCoreState {
     }
 
     /// Why new connections are refused, apart from the limit for each address.
-    pub(crate) fn refusal_reason(&self, limits: ConnectionLimits, is_crowded: bool) -> Option<&'static str> {
+    pub(crate) fn refusal_reason(&self, limits: ConnectionLimits, lacks_room: bool) -> Option<&'static str> {
         let counts = locked(&self.counts);
         if (limits.total > 0 && counts.all >= limits.total) || counts.all >= limits.by_files {
             return Some("This server has reached maxCnxns or its limit on open files");
         }
-        (is_crowded && counts.all >= counts.before_shortage + SPARE_CONNECTIONS)
+        (lacks_room && counts.all >= counts.before_shortage + SPARE_CONNECTIONS)
             .then_some("This server is short of memory")
     }
 
@@ -172,7 +170,6 @@ impl SharedCoreState {
         counts.by_core[core] -= 1;
     }
 
-    /// Stops counting a closed connection.
     pub(crate) fn remove_connection(&self, host: IpAddr) {
         let mut counts = locked(&self.counts);
         counts.all -= 1;

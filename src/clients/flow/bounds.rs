@@ -20,8 +20,8 @@ macro_rules! bounds {
 bounds! {
     /// Requests and replies of at least this length wait while memory is low.
     large_message_bytes: usize = LargeMessageBytes(limits::LARGE_MESSAGE_BYTES);
-    /// Shorter segments of output are copied together for one send.
-    gather_bytes: usize = GatherBytes(send_bytes() / 2);
+    /// Shorter segments of output are copied together for one send. A longer request or reply counts as long.
+    half_send_bytes: usize = GatherBytes(send_bytes() / 2);
     /// The output that one connection is sent in a turn.
     send_bytes: usize = SendBytes(limits::SEND_BYTES_PER_TURN);
     /// The input that is read from a socket at a time.

@@ -27,7 +27,6 @@ pub(crate) const WINDOW_MAX: usize = 1024;
 /// For how long the window applies after two clients have written.
 pub(crate) const SHARED_NS: u64 = 10_000_000_000;
 
-/// The window of one client core.
 #[derive(Debug, Default)]
 pub(crate) struct Fairness {
     /// The core's writes in flight.
@@ -48,6 +47,8 @@ impl Fairness {
         for step in steps.iter().filter(|step| !step.changes.is_empty()) {
             let writer = step.answer.as_ref().map(|(reply_to, _)| reply_to.connection);
             let before = std::mem::replace(&mut self.last_writer, writer);
+            // A write without a reply address is another server's. Otherwise the connection must have
+            // changed.
             if writer.is_none() || before.is_some() && before != writer {
                 self.shared_until_ns = now_ns + SHARED_NS;
             }

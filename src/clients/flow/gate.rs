@@ -39,8 +39,7 @@ pub(crate) struct NextRequest {
     pub(crate) frame_bytes: usize,
     /// The core's part of `globalOutstandingLimit`.
     pub(crate) core_requests_max: usize,
-    /// The latency of the connection's last reply.
-    pub(crate) latency_ns: u64,
+    pub(crate) last_latency_ns: u64,
     pub(crate) now_ns: u64,
 }
 
@@ -51,7 +50,7 @@ pub(crate) fn may_take(next: &NextRequest, load: &Load) -> Result<(), Wait> {
     // (O40).
     let has_outstanding = next.own_requests > 0;
     let is_fair =
-        || load.fairness.allows(next.own_requests, next.latency_ns, next.now_ns, next.core_requests_max);
+        || load.fairness.allows(next.own_requests, next.last_latency_ns, next.now_ns, next.core_requests_max);
     let exceeds_braked_limit = || next.own_cost + next.frame_bytes > bounds::large_message_bytes();
     let is_small = || next.own_cost.max(next.frame_bytes) < bounds::large_message_bytes();
     match () {

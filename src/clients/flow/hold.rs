@@ -18,8 +18,7 @@ pub(super) struct WaitSeries {
     pub(super) reason: Wait,
     /// When the connection began to wait for `reason`.
     pub(super) reason_since_ns: u64,
-    /// Set while the scheduler retries the connection.
-    pub(super) is_retried: bool,
+    pub(super) is_being_retried: bool,
     /// From when the series counts as overload (R8). For [`Wait::RateLimit`], that is the end of the delay.
     pub(super) overload_since_ns: u64,
     /// The latest time at which the buffered input can have arrived.
@@ -52,7 +51,6 @@ impl EarlyInput {
     }
 }
 
-/// The wait of one connection, and its stored input.
 #[derive(Debug, Default)]
 pub(crate) struct Hold {
     pub(super) series: Option<Box<WaitSeries>>,
@@ -65,10 +63,9 @@ pub(crate) struct Hold {
 }
 
 impl Hold {
-    /// The reason for which the connection waits, if it does.
     #[inline]
     pub(crate) fn reason(&self) -> Option<Wait> {
-        self.series.as_ref().filter(|series| !series.is_retried).map(|series| series.reason)
+        self.series.as_ref().filter(|series| !series.is_being_retried).map(|series| series.reason)
     }
 
     #[inline]
@@ -77,13 +74,13 @@ impl Hold {
     }
 
     #[inline]
-    pub(crate) fn is_retried(&self) -> bool {
-        self.series.as_ref().is_some_and(|series| series.is_retried)
+    pub(crate) fn is_being_retried(&self) -> bool {
+        self.series.as_ref().is_some_and(|series| series.is_being_retried)
     }
 
     /// During a retry: the main reason for which the connection has waited.
     pub(crate) fn main_reason(&self) -> Option<Wait> {
-        self.series.as_ref().filter(|series| series.is_retried).map(|series| series.longest.0)
+        self.series.as_ref().filter(|series| series.is_being_retried).map(|series| series.longest.0)
     }
 
     /// For how many milliseconds overload has held the connection back (R8).
@@ -104,7 +101,6 @@ impl Hold {
         }
     }
 
-    /// The memory of its early input, bytes.
     pub(crate) fn early_bytes(&self) -> usize {
         self.early_input.as_ref().map_or(0, |input| input.bytes)
     }
@@ -115,12 +111,11 @@ impl Hold {
     }
 
     /// The bytes of memory that the connection waits for, or 0.
-    pub(crate) fn wanted_bytes(&self) -> usize {
+    pub(crate) fn awaited_memory(&self) -> usize {
         self.memory_wait.as_ref().map_or(0, |wait| wait.bytes)
     }
 
-    /// Whether the wait for memory has passed its deadline.
-    pub(crate) fn is_overdue(&self, now_ms: impl FnOnce() -> u64) -> bool {
+    pub(crate) fn is_memory_overdue(&self, now_ms: impl FnOnce() -> u64) -> bool {
         self.memory_wait.as_ref().and_then(|wait| wait.due_ms).is_some_and(|due_ms| now_ms() >= due_ms)
     }
 

@@ -2,7 +2,7 @@
 
 use super::{bounds, fairness::Fairness, hold::Hold};
 
-/// The load of one client core. All sizes are bytes.
+/// All sizes are bytes.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     requests: usize,
@@ -24,7 +24,7 @@ pub(crate) struct Load {
 
 /// Whether a request is too long for a socket's default receive buffer.
 fn is_long(frame_bytes: usize) -> bool {
-    frame_bytes >= bounds::gather_bytes()
+    frame_bytes >= bounds::half_send_bytes()
 }
 
 impl Load {
@@ -32,7 +32,6 @@ impl Load {
         Self { write_bytes_max, ..Self::default() }
     }
 
-    /// Unanswered requests.
     pub(crate) fn requests(&self) -> usize {
         self.requests
     }
@@ -122,7 +121,6 @@ impl Load {
         self.long_frame_bytes -= if is_long(bytes) { bytes } else { 0 };
     }
 
-    /// Stores input of a connection that waits.
     pub(crate) fn push_early_input(&mut self, hold: &mut Hold, bytes: &[u8]) {
         assert!(hold.is_waiting(), "only a retry handles early input");
         self.early_bytes -= hold.early_bytes();
@@ -130,7 +128,6 @@ impl Load {
         self.early_bytes += hold.early_bytes();
     }
 
-    /// Takes the oldest piece of a connection's early input.
     pub(crate) fn pop_early_input(&mut self, hold: &mut Hold) -> Option<Vec<u8>> {
         let piece = hold.early_input.as_mut()?.pop()?;
         self.early_bytes -= piece.capacity();

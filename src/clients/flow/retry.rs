@@ -38,7 +38,7 @@ impl Core {
             let Some(id) = self.scheduler.pop() else { break };
             let Some(mut connection) = self.connections.borrow(id) else { continue };
             // A connection that waits for memory is never skipped, because each round records its need anew.
-            if slice.is_over(&self.context.clock) && connection.hold.wanted_bytes() == 0 {
+            if slice.is_over(&self.context.clock) && connection.hold.awaited_memory() == 0 {
                 self.scheduler.skip(id);
             } else {
                 self.retry(&mut connection);
@@ -63,7 +63,7 @@ impl Core {
         }
         let packets = |connection: &Connection| (connection.stats.received, connection.stats.sent);
         let before = packets(connection);
-        let mut outcome = self.resume(connection).or_else(|wait| self.confirm_wait(connection, wait));
+        let mut outcome = self.retry_requests(connection).or_else(|wait| self.confirm_wait(connection, wait));
         if connection.is_ending() {
             self.load.forget_input(&mut connection.hold);
             outcome = Ok(());
@@ -81,7 +81,7 @@ impl Core {
     }
 
     /// Continues with the connection's queue, its buffered input and its early input, in that order.
-    fn resume(&mut self, connection: &mut Connection) -> Result<(), Wait> {
+    fn retry_requests(&mut self, connection: &mut Connection) -> Result<(), Wait> {
         self.answer_queue(connection)?;
         self.consume_buffered(connection)?;
         for _ in 0..PIECES_PER_RETRY {

@@ -37,16 +37,15 @@ pub(crate) struct Scheduler {
     timers: BTreeMap<(u64, u32), ConnectionId>,
     /// The number of waiting connections, by reason.
     waiting: [u32; Wait::NAMES.len()],
-    /// The number of connections that [wait only for a later turn](Wait::ends_by_turns).
+    /// The number of connections whose wait needs only a later turn.
     awaiting_turns: u32,
     /// The last round of retries was cut short, or its progress may have ended other waits.
     is_round_due: bool,
-    /// Time of the long reads of this turn, nanoseconds.
-    long_reads_ns: u64,
-    /// The number of turns, this one included, in which no long read begins.
-    short_turns: u8,
+    long_reads_ns_in_turn: u64,
+    /// Counts down to 0, and includes the present turn.
+    turns_without_long_reads: u8,
     /// Connections that have stopped waiting, so that their sockets may be read again.
-    pub(crate) rearmed: Vec<ConnectionId>,
+    pub(crate) ready_for_input: Vec<ConnectionId>,
 }
 
 impl Scheduler {
@@ -60,9 +59,9 @@ impl Scheduler {
             waiting: [0; _],
             awaiting_turns: 0,
             is_round_due: false,
-            long_reads_ns: 0,
-            short_turns: 0,
-            rearmed: Vec::new(),
+            long_reads_ns_in_turn: 0,
+            turns_without_long_reads: 0,
+            ready_for_input: Vec::new(),
         }
     }
 
@@ -76,7 +75,7 @@ impl Scheduler {
         hold.series = Some(Box::new(WaitSeries {
             reason: wait.reason,
             reason_since_ns: wait.now_ns,
-            is_retried: false,
+            is_being_retried: false,
             overload_since_ns: wait.due_ns.unwrap_or(wait.now_ns),
             input_since_ns: wait.now_ns,
             longest: (wait.reason, 0),
@@ -87,7 +86,7 @@ impl Scheduler {
 
     fn insert(&mut self, id: ConnectionId, wait: NewWait, was_served: bool) {
         self.waiting[wait.reason as usize] += 1;
-        self.awaiting_turns += u32::from(wait.reason.ends_by_turns());
+        self.awaiting_turns += u32::from(wait.reason.needs_only_later_turn());
         match wait.due_ns {
             Some(due_ns) => drop(self.timers.insert((due_ns, id.slot), id)),
             None if was_served => self.served.push(id),
@@ -97,7 +96,7 @@ impl Scheduler {
 
     fn remove_from_counts(&mut self, reason: Wait) {
         self.waiting[reason as usize] -= 1;
-        self.awaiting_turns -= u32::from(reason.ends_by_turns());
+        self.awaiting_turns -= u32::from(reason.needs_only_later_turn());
     }
 
     fn cancel_timer(&mut self, id: ConnectionId, hold: &Hold) -> Option<ConnectionId> {
@@ -105,8 +104,7 @@ impl Scheduler {
         self.timers.remove(&(series.overload_since_ns, id.slot))
     }
 
-    /// Forgets a connection that has closed.
-    pub(crate) fn forget(&mut self, id: ConnectionId, hold: &mut Hold) {
+    pub(crate) fn forget_closed(&mut self, id: ConnectionId, hold: &mut Hold) {
         self.cancel_timer(id, hold);
         hold.series.take().inspect(|series| self.remove_from_counts(series.reason));
     }
@@ -116,8 +114,7 @@ impl Scheduler {
         self.timers.first_key_value().map(|((due_ns, _), _)| *due_ns)
     }
 
-    /// Queues the connections whose timers are due.
-    pub(crate) fn run_timers(&mut self, now_ns: u64) {
+    pub(crate) fn queue_due_timers(&mut self, now_ns: u64) {
         while let Some(first) = self.timers.first_entry().filter(|first| first.key().0 <= now_ns) {
             self.queue.push_back(first.remove());
         }
@@ -149,7 +146,7 @@ impl Scheduler {
     pub(crate) fn begin_retry(&mut self, hold: &mut Hold, now_ns: u64) {
         let series = hold.series.as_mut().expect("a queued connection waits");
         self.remove_from_counts(series.reason);
-        series.is_retried = true;
+        series.is_being_retried = true;
         let waited_ns = now_ns.saturating_sub(series.reason_since_ns);
         if waited_ns >= series.longest.1 {
             series.longest = (series.reason, waited_ns);
@@ -169,7 +166,7 @@ impl Scheduler {
             assert!(hold.early_input.is_none(), "early input precedes the socket's");
             hold.series = None;
             hold.end_memory_wait();
-            return self.rearmed.push(id);
+            return self.ready_for_input.push(id);
         };
         let series = hold.series.as_mut().expect("its retry has begun");
         if was_served || series.reason != wait.reason {
@@ -180,7 +177,7 @@ impl Scheduler {
         if wait.due_ns.is_some() || matches!(wait.reason, Wait::TimeSlice | Wait::EarlyInput) {
             series.overload_since_ns = wait.due_ns.unwrap_or(wait.now_ns);
         }
-        series.is_retried = false;
+        series.is_being_retried = false;
         self.insert(id, wait, was_served);
     }
 
@@ -191,9 +188,9 @@ impl Scheduler {
     /// Adds the time of a long read. Once a turn's budget is used up, no long read begins in this turn or the
     /// next.
     pub(crate) fn add_read_time(&mut self, ns: u64) {
-        self.long_reads_ns += ns;
-        if self.long_reads_ns > bounds::long_reads_ns() {
-            self.short_turns = 2;
+        self.long_reads_ns_in_turn += ns;
+        if self.long_reads_ns_in_turn > bounds::long_reads_ns() {
+            self.turns_without_long_reads = 2;
         }
     }
 
@@ -201,16 +198,16 @@ impl Scheduler {
     /// that wait.
     #[inline(always)]
     pub(crate) fn long_read_turn(&self, hold: &Hold, is_building: bool) -> LongReadTurn {
-        let yields_to = |reason: Wait| self.waiting[reason as usize] > 0 && !hold.is_retried();
+        let yields_to = |reason: Wait| self.waiting[reason as usize] > 0 && !hold.is_being_retried();
         LongReadTurn {
-            is_paused: self.short_turns > 0 || yields_to(Wait::LongReads),
+            is_paused: self.turns_without_long_reads > 0 || yields_to(Wait::LongReads),
             is_building: is_building || yields_to(Wait::LongList),
         }
     }
 
     pub(crate) fn end_turn(&mut self) {
-        self.long_reads_ns = 0;
-        self.short_turns = self.short_turns.saturating_sub(1);
+        self.long_reads_ns_in_turn = 0;
+        self.turns_without_long_reads = self.turns_without_long_reads.saturating_sub(1);
     }
 
     /// Whether a connection may be waiting for nothing but a later turn.

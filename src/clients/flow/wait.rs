@@ -125,7 +125,7 @@ waits! {
 
 impl Wait {
     /// Whether no packet, delivery or timer announces the end of this wait, so that the core must not sleep.
-    pub(crate) const fn ends_by_turns(self) -> bool {
+    pub(crate) const fn needs_only_later_turn(self) -> bool {
         matches!(self, Self::TimeSlice | Self::EarlyInput | Self::LongReads | Self::LongList)
     }
 }

@@ -61,7 +61,6 @@ impl EventBacklog {
         self.entries.is_empty()
     }
 
-    /// Adds a copy of `changes`.
     pub(crate) fn push_copy(&mut self, zxid: Zxid, changes: &[Change], round: Round) {
         let path_bytes: usize = changes.iter().map(|change| change.path.len()).sum();
         self.copied_bytes += size_of::<BacklogEntry>() + size_of_val(changes) + path_bytes;

@@ -25,7 +25,6 @@ impl BatchRest {
     }
 }
 
-/// A client core's end of its lane of deliveries.
 #[derive(Debug)]
 pub(crate) struct Downlink {
     pub(crate) lane: LaneReceiver<Delivery>,
@@ -53,14 +52,14 @@ impl Downlink {
         self.rest.is_some() || self.backlog.blocks_lane
     }
 
-    /// Records a drain of the lane. `was_complete` is whether the lane held, before the drain, all that the
-    /// pipeline had delivered to any core.
-    pub(crate) fn note_drained(&mut self, was_complete: bool) {
-        self.is_lagging = !was_complete && !Mutation::BehindUnnoticed.is_on() || self.is_interrupted();
+    /// Records a drain of the lane. `was_whole` is whether the lane was whole before the drain.
+    pub(crate) fn note_drained(&mut self, was_whole: bool) {
+        self.is_lagging = !was_whole && !Mutation::BehindUnnoticed.is_on() || self.is_interrupted();
         self.may_delay = self.is_lagging || !self.backlog.is_empty();
     }
 
-    /// Whether a turn has deliveries or a backlog to handle, or would end the lag.
+    /// Whether a turn has deliveries or a backlog to handle, or would end the lag. A lane is *whole* if it
+    /// holds all that the pipeline has delivered to any core.
     pub(crate) fn has_work(&self) -> bool {
         !self.is_empty() || !self.backlog.is_empty() || self.is_lagging && self.lane.is_whole()
     }

@@ -15,11 +15,10 @@ pub(crate) struct Liveness {
     touched: Vec<ConnectionId>,
     /// The touches of those connections in `touched` that have closed since. `Submission::Gone` carries them too, but may wait in
     /// the other lane while sessions expire.
-    last_touches: Vec<Touched>,
+    touches_of_closed: Vec<Touched>,
     /// Whether a touch must be sent before the next sweep.
     has_late_touch: bool,
-    /// When the last sweep was, milliseconds of the server's clock.
-    swept_at_ms: u64,
+    last_sweep_ms: u64,
     /// No connection's idle time begins earlier than this.
     idle_from_ms: u64,
 }
@@ -29,18 +28,17 @@ impl Liveness {
         Self {
             lane,
             touched: Vec::new(),
-            last_touches: Vec::new(),
+            touches_of_closed: Vec::new(),
             has_late_touch: false,
-            swept_at_ms: 0,
+            last_sweep_ms: 0,
             idle_from_ms: 0,
         }
     }
 
-    /// Records that the connection's client is alive.
     pub(crate) fn touch(&mut self, connection: &mut Connection, now_ms: u64) {
         let before_ms = std::mem::replace(&mut connection.activity.last_packet_ms, now_ms);
-        if !connection.activity.is_touched && connection.session != SessionId(0) {
-            connection.activity.is_touched = true;
+        if !connection.activity.has_unsent_touch && connection.session != SessionId(0) {
+            connection.activity.has_unsent_touch = true;
             self.touched.push(connection.id);
             // Clients send three pings per timeout. A late one is reported at once: if this core stalled before the next
             // sweep, the session could expire while its client still trusts the reply.
@@ -51,25 +49,23 @@ impl Liveness {
 
     /// Keeps the unsent touch of a connection that has closed, and returns it.
     pub(crate) fn note_closed(&mut self, connection: &Connection) -> Option<Touched> {
-        let touch = connection.activity.is_touched.then(|| connection.touched())?;
-        if !connection.outstanding.ends_session() {
-            self.last_touches.push(Touched { is_copy: true, ..touch });
+        let touch = connection.activity.has_unsent_touch.then(|| connection.last_touch())?;
+        if !connection.outstanding.ends_with_close_session() {
+            self.touches_of_closed.push(Touched { is_copy: true, ..touch });
         }
         Some(touch)
     }
 
-    /// Drops the unsent touch of one connection.
-    pub(crate) fn forget(&mut self, connection: &mut Connection) {
-        connection.activity.is_touched = false;
+    pub(crate) fn forget_touch(&mut self, connection: &mut Connection) {
+        connection.activity.has_unsent_touch = false;
         self.touched.retain(|id| *id != connection.id);
     }
 
-    /// Drops all unsent touches.
-    pub(crate) fn forget_all(&mut self, connections: &mut Connections) {
-        self.last_touches.clear();
+    pub(crate) fn forget_all_touches(&mut self, connections: &mut Connections) {
+        self.touches_of_closed.clear();
         for id in std::mem::take(&mut self.touched) {
             if let Some(connection) = connections.get(id) {
-                connection.activity.is_touched = false;
+                connection.activity.has_unsent_touch = false;
             }
         }
     }
@@ -85,16 +81,15 @@ impl Liveness {
     pub(crate) fn send_touches(&mut self, connections: &mut Connections) {
         while !self.touched.is_empty() && self.lane.room() > 0 {
             let rest = self.touched.len().saturating_sub(limits::TOUCHES_PER_SUBMISSION);
-            // The closed connections are still in `touched`, so this loop runs whenever there are last
-            // touches.
-            let mut touches = std::mem::take(&mut self.last_touches);
+            // The closed connections are still in `touched`, so this loop runs whenever they have touches.
+            let mut touches = std::mem::take(&mut self.touches_of_closed);
             for id in self.touched.drain(rest..) {
                 let Some(connection) = connections.get(id) else { continue };
-                connection.activity.is_touched = false;
+                connection.activity.has_unsent_touch = false;
                 // This lane may be quicker than the one with the request. If the session had moved to another server, the
                 // pipeline would close this connection because of the touch, and closeSession would never be answered.
-                if !connection.outstanding.ends_session() {
-                    touches.push(connection.touched());
+                if !connection.outstanding.ends_with_close_session() {
+                    touches.push(connection.last_touch());
                 }
             }
             self.lane.push(touches).expect("a slot was free, and the lane has one producer");
@@ -107,10 +102,10 @@ impl Liveness {
     /// Starts a sweep. Returns the time from which idleness counts. That restarts after a pause of this process, because
     /// input may be waiting unread.
     pub(crate) fn begin_sweep(&mut self, now_ms: u64) -> u64 {
-        if now_ms.saturating_sub(self.swept_at_ms) > limits::SWEEP_LATE_MS {
+        if now_ms.saturating_sub(self.last_sweep_ms) > limits::SWEEP_LATE_MS {
             self.idle_from_ms = now_ms;
         }
-        self.swept_at_ms = now_ms;
+        self.last_sweep_ms = now_ms;
         self.idle_from_ms
     }
 }

@@ -9,7 +9,6 @@ use zkfast_config::limits;
 const WRITES_PER_WAKE: usize = 8;
 const SHORT_WRITE_BYTES: usize = 1024;
 
-/// The lane, and the submissions that did not fit into it.
 #[derive(Debug)]
 pub(crate) struct Uplink {
     lane: LaneSender<Submission>,
@@ -18,7 +17,6 @@ pub(crate) struct Uplink {
     overflow: VecDeque<Submission>,
     /// The pipeline has work that cannot wait for the end of a flush.
     must_wake: bool,
-    /// The number of submissions since the last call of [`Self::wake_pipeline`].
     sent_since_wake: usize,
 }
 
@@ -47,7 +45,6 @@ impl Uplink {
         self.overflow.is_empty()
     }
 
-    /// Moves the overflow into the lane, as far as it fits.
     pub(crate) fn flush_overflow(&mut self) {
         while let Some(submission) = self.overflow.pop_front() {
             if let Err(submission) = self.lane.push(submission) {

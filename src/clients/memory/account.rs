@@ -53,8 +53,7 @@ pub(crate) struct MemoryAccount {
     reported: Cell<Charge>,
     /// As of the last report.
     balance: Cell<Balance>,
-    /// The value of [`Self::pause_bytes`].
-    pause: Cell<usize>,
+    unread_limit: Cell<usize>,
     /// The memory that the connections need which have waited since the last retries began.
     shortfall: Cell<Shortfall>,
     reported_shortfall: Cell<Shortfall>,
@@ -63,8 +62,8 @@ pub(crate) struct MemoryAccount {
     until_review: Cell<isize>,
     /// Whether a watch was set since the last review, other than by a setWatches.
     has_new_watch: Cell<bool>,
-    /// The last `sheds_watches_ms` of the pipeline on which this core has acted.
-    shed_ms: Cell<u64>,
+    /// When the pipeline last requested that watches be shed, as far as this core has acted on it.
+    last_shed_request_ms: Cell<u64>,
     limits_send_buffers: Cell<bool>,
     next_warning_ms: Cell<u64>,
 }
@@ -86,12 +85,12 @@ impl MemoryAccount {
             counters,
             charge: Cell::default(),
             reported: Cell::default(),
-            pause: bounds::unread_reply_bytes().into(),
+            unread_limit: bounds::unread_reply_bytes().into(),
             shortfall: Cell::default(),
             reported_shortfall: Cell::default(),
             until_review: 0.into(),
             has_new_watch: false.into(),
-            shed_ms: 0.into(),
+            last_shed_request_ms: 0.into(),
             limits_send_buffers: false.into(),
             next_warning_ms: 0.into(),
         }
@@ -110,7 +109,6 @@ impl MemoryAccount {
         &self.ledger.facts.cores[self.core]
     }
 
-    /// Sets the core's whole charge.
     #[inline]
     pub(crate) fn set_charge(&self, charge: Charge) {
         self.charge.set(charge);
@@ -133,7 +131,7 @@ impl MemoryAccount {
         // Short replies never wait for memory, so only this limit keeps them within the pool.
         let is_tight = balance.free < self.pool_bytes() as isize;
         let least = bounds::large_message_bytes().div_ceil(if is_tight { 8 } else { 1 });
-        self.pause.set(part.max(least).min(bounds::unread_reply_bytes()));
+        self.unread_limit.set(part.max(least).min(bounds::unread_reply_bytes()));
         // Other cores can reuse freed memory only after a review has returned it to the kernel.
         self.note_traffic(charge.total().abs_diff(before.total()));
         let has_unfit_watch =
@@ -153,7 +151,7 @@ impl MemoryAccount {
 
     /// An upper estimate of the server's connections, which are spread evenly over the cores.
     fn all_connections(&self) -> usize {
-        self.facts().connections.get().max(1) as usize * self.ledger.core_count()
+        self.facts().connections.get().max(1) as usize * self.ledger.thread_count()
     }
 
     // Limits that follow from the free memory
@@ -170,9 +168,8 @@ impl MemoryAccount {
         self.balance.get().is_braking
     }
 
-    /// Whether memory is too short for more connections.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.ledger.is_crowded(self.budget)
+    pub(crate) fn lacks_connection_room(&self) -> bool {
+        self.ledger.lacks_connection_room(self.budget)
     }
 
     pub(crate) fn pool_bytes(&self) -> usize {
@@ -217,20 +214,20 @@ impl MemoryAccount {
     /// The most replies that a connection may have unread or reserved when a write passes its reads. With
     /// only an equal part, many idle connections would cost a busy one its group commit.
     pub(crate) fn reserved_bytes_max(&self) -> usize {
-        (self.spare_bytes() / 16).max(self.pause.get()).min(bounds::reserved_bytes())
+        (self.spare_bytes() / 16).max(self.unread_limit.get()).min(bounds::reserved_bytes())
     }
 
     /// The unsent output at which a connection's requests wait, and up to which it gets its own copy of a
     /// value or list. All connections may read at once, so this is an equal part of at most 25 % of the free
     /// memory.
     #[inline]
-    pub(crate) fn pause_bytes(&self) -> usize {
-        self.pause.get()
+    pub(crate) fn unread_limit(&self) -> usize {
+        self.unread_limit.get()
     }
 
     /// The memory that the receive buffers of this core's sockets may take together.
     pub(crate) fn socket_input_bytes(&self) -> usize {
-        self.granted_bytes() / self.ledger.core_count()
+        self.granted_bytes() / self.ledger.thread_count()
     }
 
     /// Whether the kernel's send buffers must stay small. They grow by themselves, so this begins before the
@@ -250,7 +247,7 @@ impl MemoryAccount {
     /// The charge for one value or listing. A reply that can never fit is charged less, so that it is
     /// answered. Only one such reply fits at a time.
     pub(crate) fn reply_charge(&self, bytes: usize) -> usize {
-        if bytes < bounds::gather_bytes() { bytes } else { bytes.min(self.granted_bytes() / 4 * 3) }
+        if bytes < bounds::half_send_bytes() { bytes } else { bytes.min(self.granted_bytes() / 4 * 3) }
     }
 
     /// Whether a list of children can be built whole and shared. A longer one is sent in pieces.
@@ -266,7 +263,7 @@ impl MemoryAccount {
     /// Whether the lists that are sent in pieces must be cancelled, so that the old versions which they
     /// retain cause no refused write. `before` is [`Self::server_bytes`] without those versions. Lists that
     /// retain little go on, because an operator must list a full tree to clean it up.
-    pub(crate) fn must_drop_views(&self, before: u64) -> bool {
+    pub(crate) fn must_cancel_list_streams(&self, before: u64) -> bool {
         let has_grown = self.server_bytes().saturating_sub(before) > self.pool_bytes() as u64 / 4;
         has_grown && self.ledger.balance(self.budget).grant.old_versions == 0 || self.unused_bytes() < 0
     }
@@ -298,15 +295,15 @@ impl MemoryAccount {
     /// Raises the charge for one reply from `held` to `bytes`, if that fits.
     pub(crate) fn extend_reply(&self, connection: &Connection, held: usize, bytes: usize) -> bool {
         let more = Charge { output: bytes - held, ..Charge::default() };
-        if connection.outstanding.has_write() {
+        if connection.outstanding.has_submitted_write() {
             // A read that a write has passed cannot wait (S18).
-            return self.add(connection, more, |balance| self.overdraft_max() - balance.overdraft);
+            return self.try_charge(connection, more, |balance| self.overdraft_max() - balance.overdraft);
         }
         // A socket usually takes a short reply at once, so that need not wait behind the long ones.
-        let is_short = bytes < bounds::gather_bytes() && connection.output.is_empty();
+        let is_short = bytes < bounds::half_send_bytes() && connection.output.is_empty();
         let left_for_others =
             if is_short { -(self.pool_bytes() as isize) / 4 } else { self.awaited_bytes(connection) };
-        self.add(connection, more, |balance| balance.reply_room - left_for_others)
+        self.try_charge(connection, more, |balance| balance.reply_room - left_for_others)
     }
 
     /// As [`Self::reserve_reply`], for input.
@@ -315,7 +312,7 @@ impl MemoryAccount {
         let more = Charge { input: bytes, ..Charge::default() };
         let left_for_others = self.awaited_bytes(connection);
         if bytes < bounds::large_message_bytes()
-            || self.add(connection, more, |balance| balance.free - left_for_others)
+            || self.try_charge(connection, more, |balance| balance.free - left_for_others)
         {
             return Ok(());
         }
@@ -327,16 +324,16 @@ impl MemoryAccount {
     fn awaited_bytes(&self, connection: &Connection) -> isize {
         let own = self.shortfall.get().reply_bytes;
         let all =
-            if connection.hold.wanted_bytes() == 0 { self.balance.get().shortfall.reply_bytes } else { 0 };
+            if connection.hold.awaited_memory() == 0 { self.balance.get().shortfall.reply_bytes } else { 0 };
         own.max(all).min(self.pool_bytes()) as isize
     }
 
     /// Adds `more` to the charge, if that fits into the `room` of the balance.
-    fn add(&self, connection: &Connection, more: Charge, room: impl Fn(Balance) -> isize) -> bool {
+    fn try_charge(&self, connection: &Connection, more: Charge, room: impl Fn(Balance) -> isize) -> bool {
         let before = self.charge.get();
         let may_fit = || room(self.balance.get()) >= more.total() as isize;
         // Retries use the report of `begin_retries`.
-        if (more.total() >= report_step_bytes() || !may_fit()) && connection.hold.wanted_bytes() == 0 {
+        if (more.total() >= report_step_bytes() || !may_fit()) && connection.hold.awaited_memory() == 0 {
             self.report();
         }
         // Do not charge bytes that cannot fit: other cores would see them as an overdraft.
@@ -356,13 +353,13 @@ impl MemoryAccount {
     /// Records that the connection needs `bytes`, and returns `reason`. The wait counts only once its client
     /// has read all earlier output.
     pub(crate) fn note_waiting(&self, connection: &mut Connection, bytes: usize, reason: Wait) -> Wait {
-        self.warn();
+        self.warn_of_shortage();
         let has_read_all = connection.output.is_empty() && connection.timeout_ms > 0;
         let wait_ms_max = wait_ms_max(connection);
         connection.hold.want_memory(bytes, has_read_all.then_some(self.clock.now_ms() + wait_ms_max));
         if has_read_all {
             let earlier = self.shortfall.get();
-            let overdue_after_ms = self.is_overdue(connection).then_some(wait_ms_max);
+            let overdue_after_ms = self.is_memory_overdue(connection).then_some(wait_ms_max);
             self.shortfall.set(Shortfall {
                 bytes: earlier.bytes + bytes,
                 reply_bytes: earlier.reply_bytes + if reason == Wait::ReplyMemory { bytes } else { 0 },
@@ -372,13 +369,13 @@ impl MemoryAccount {
         reason
     }
 
-    fn is_overdue(&self, connection: &Connection) -> bool {
-        connection.hold.is_overdue(|| self.clock.now_ms())
+    fn is_memory_overdue(&self, connection: &Connection) -> bool {
+        connection.hold.is_memory_overdue(|| self.clock.now_ms())
     }
 
     /// Whether the connection has waited long for a reply that would not fit even into an empty pool.
     pub(crate) fn waits_in_vain(&self, connection: &Connection, bytes: usize) -> bool {
-        bytes > self.granted_bytes() && self.is_overdue(connection)
+        bytes > self.granted_bytes() && self.is_memory_overdue(connection)
     }
 
     pub(crate) fn has_waiters(&self) -> bool {
@@ -427,7 +424,7 @@ impl MemoryAccount {
     /// All cores together may use 25 % of the pool's room before they measure again.
     fn review_interval_bytes(&self) -> isize {
         let room = self.pool_bytes() as isize - self.balance.get().overdraft;
-        (room / 4 / self.ledger.core_count() as isize).max(limits::SEND_BYTES_PER_TURN as isize)
+        (room / 4 / self.ledger.thread_count() as isize).max(limits::SEND_BYTES_PER_TURN as isize)
     }
 
     /// Counts bytes that may have changed the size of a buffer that only a review measures.
@@ -453,8 +450,8 @@ impl MemoryAccount {
     /// Requests a review if the tree has grown into the memory of watches. Called once a turn.
     #[inline]
     pub(crate) fn check_tree_growth(&self) {
-        let at_ms = self.ledger.facts.pipeline.sheds_watches_ms.get();
-        if at_ms > 0 && self.shed_ms.replace(at_ms) != at_ms {
+        let requested_ms = self.ledger.facts.pipeline.sheds_watches_ms.get();
+        if requested_ms > 0 && self.last_shed_request_ms.replace(requested_ms) != requested_ms {
             self.request_review();
         }
     }
@@ -464,7 +461,7 @@ impl MemoryAccount {
     pub(crate) fn note_review(&self, in_transit: usize) {
         self.report();
         let balance = self.balance.get();
-        self.limits_send_buffers.set((2 * in_transit * self.ledger.core_count()) as isize > balance.free);
+        self.limits_send_buffers.set((2 * in_transit * self.ledger.thread_count()) as isize > balance.free);
         if self.has_new_watch.take() || balance.watch_room >= 0 {
             self.ledger.has_unfit_watch.store(balance.watch_room < 0, SeqCst);
         }
@@ -480,7 +477,7 @@ impl MemoryAccount {
     /// For how many milliseconds a slow client must have stalled to be closed now. `None` if none is closed.
     /// The first row that applies decides. Most rows apply only at the periodic sweep, so that the clients
     /// that were served after the last sweep have had time to read.
-    pub(crate) fn fatal_stall_ms(&self, is_sweep: bool) -> Option<u64> {
+    pub(crate) fn stall_ms_to_close(&self, is_sweep: bool) -> Option<u64> {
         let (balance, pool) = (self.balance.get(), self.pool_bytes() as isize);
         match () {
             // Events would fill the memory.
@@ -488,6 +485,7 @@ impl MemoryAccount {
             () if !is_sweep => None,
             () if balance.overdraft > pool / 2 => Some(STALL_MS),
             () => {
+                // Close slow clients if an overdue wait needs their memory, or if the tree does.
                 let is_awaited = balance.free < balance.shortfall.bytes as isize;
                 let for_waiters = balance.shortfall.overdue_after_ms.filter(|_| is_awaited);
                 for_waiters.into_iter().chain(balance.blocks_growth.then_some(GROWTH_STALL_MS)).min()
@@ -507,18 +505,17 @@ impl MemoryAccount {
     /// Whether this core may close a holder of `bytes`, because it is about the server's largest. The core
     /// that has a larger one may be stalled, so in an emergency a holder above the pool's size is closed
     /// regardless.
-    pub(crate) fn is_largest(&self, holding: Holding, bytes: usize) -> bool {
+    pub(crate) fn is_largest_holder(&self, holding: Holding, bytes: usize) -> bool {
         let pool = self.pool_bytes();
         let is_urgent = match holding {
             Holding::Buffers => self.is_overdrawn(),
             Holding::Watches => self.balance.get().watch_room < -(pool as isize),
         };
-        self.ledger.is_largest(self.core, holding, bytes) || is_urgent && bytes > pool
+        self.ledger.is_largest_holder(self.core, holding, bytes) || is_urgent && bytes > pool
     }
 
-    /// Records the size of the core's largest holder.
-    pub(crate) fn set_largest(&self, holding: Holding, bytes: usize) {
-        self.ledger.set_largest(self.core, holding, bytes);
+    pub(crate) fn set_largest_holder(&self, holding: Holding, bytes: usize) {
+        self.ledger.set_largest_holder(self.core, holding, bytes);
     }
 
     pub(crate) fn end_review(&self) {
@@ -526,7 +523,7 @@ impl MemoryAccount {
     }
 
     /// Logs the shortage, at most once in 60 s.
-    fn warn(&self) {
+    fn warn_of_shortage(&self) {
         if self.clock.now_ms() >= self.next_warning_ms.get() {
             self.next_warning_ms.set(self.clock.now_ms() + 60_000);
             log::warn!(

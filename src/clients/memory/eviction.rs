@@ -35,7 +35,6 @@ fn last_bytes(holders: &[Holder]) -> usize {
     holders.last().map_or(0, |holder| holder.bytes)
 }
 
-/// The result of measuring all connections.
 #[derive(Default)]
 struct Holders {
     /// The connections whose clients are slow to read or send.
@@ -102,6 +101,7 @@ impl Core {
             let measured = Charge {
                 input: socket.input_bytes + connection.buffered_bytes(),
                 output: socket.output_bytes + connection.output.tail.capacity(),
+                // A connection's fixed cost is charged with the watches.
                 watches: if connection.is_secure { TLS_CONNECTION_BYTES } else { CONNECTION_BYTES },
             };
             sum = sum.plus(measured);
@@ -130,15 +130,15 @@ impl Core {
     /// Closes slow clients, beginning with the one that has the largest buffers in the server.
     fn evict_stalled(&mut self, mut holders: Vec<Holder>, is_sweep: bool, evicted: &mut Vec<ConnectionId>) {
         holders.sort_unstable_by_key(|holder| holder.bytes);
-        while let Some(stall_ms) = self.context.memory.fatal_stall_ms(is_sweep) {
+        while let Some(stall_ms) = self.context.memory.stall_ms_to_close(is_sweep) {
             let at = holders.iter().rposition(|holder| holder.stalled_ms >= stall_ms);
             let is_next =
-                self.context.memory.is_largest(Holding::Buffers, at.map_or(0, |at| holders[at].bytes));
+                self.context.memory.is_largest_holder(Holding::Buffers, at.map_or(0, |at| holders[at].bytes));
             let Some(holder) = at.filter(|_| is_next).map(|at| holders.remove(at)) else { return };
             self.evict(&holder, Holding::Buffers);
             evicted.push(holder.id);
         }
-        self.context.memory.set_largest(Holding::Buffers, last_bytes(&holders));
+        self.context.memory.set_largest_holder(Holding::Buffers, last_bytes(&holders));
     }
 
     /// Closes the largest holders of watches until the watches fit.
@@ -151,7 +151,7 @@ impl Core {
         }
         while is_settled
             && self.context.memory.lacks_watch_room()
-            && self.context.memory.is_largest(Holding::Watches, last_bytes(&holders))
+            && self.context.memory.is_largest_holder(Holding::Watches, last_bytes(&holders))
             && let Some(holder) = holders.pop()
         {
             is_settled = self.evict(&holder, Holding::Watches);
@@ -164,7 +164,7 @@ impl Core {
         } else {
             usize::MAX
         };
-        self.context.memory.set_largest(Holding::Watches, largest);
+        self.context.memory.set_largest_holder(Holding::Watches, largest);
     }
 
     /// Disconnects a holder. Returns whether the ledger already shows the whole effect.
@@ -178,7 +178,7 @@ impl Core {
             Holding::Watches => Disconnect::WatchMemory { held },
         };
         self.replies.disconnect(connection, reason);
-        self.replies.discard(connection);
+        self.replies.discard_output(connection);
         self.load.forget_input(&mut connection.hold);
         intake::forget_outstanding(&self.context, &mut self.load, connection);
         let has_no_watches = self.watches.remove_connection(&self.reader, holder.id);

@@ -95,14 +95,14 @@ impl Ledger {
     }
 
     /// The number of client cores, plus one for the accept thread.
-    pub(super) fn core_count(&self) -> usize {
+    pub(super) fn thread_count(&self) -> usize {
         self.entries.len()
     }
 
     /// Whether memory is too short for more connections. They are refused before the watches' memory is full,
     /// so that a new connection never closes a watcher. Watches cannot keep out the first few hundred
     /// connections.
-    pub(crate) fn is_crowded(&self, budget: MemoryBudget) -> bool {
+    pub(crate) fn lacks_connection_room(&self, budget: MemoryBudget) -> bool {
         let connections: u64 = self.facts.cores.iter().map(|core| core.connections.get()).sum();
         connections as usize * CONNECTION_BYTES > budget.pool_bytes() / 2
             && self.balance(budget).watch_room < budget.pool_bytes() as isize / 4
@@ -158,14 +158,14 @@ impl Ledger {
         self.entries[core].doorbell.get_or_init(|| doorbell);
     }
 
-    pub(super) fn set_largest(&self, core: usize, holding: Holding, bytes: usize) {
+    pub(super) fn set_largest_holder(&self, core: usize, holding: Holding, bytes: usize) {
         self.entries[core].largest[holding as usize].store(bytes, SeqCst);
     }
 
     /// Whether a holder of this size has at least 7/8 of the server's largest. If not, wakes the core that
     /// has the largest.
-    pub(super) fn is_largest(&self, core: usize, holding: Holding, bytes: usize) -> bool {
-        self.set_largest(core, holding, bytes);
+    pub(super) fn is_largest_holder(&self, core: usize, holding: Holding, bytes: usize) -> bool {
+        self.set_largest_holder(core, holding, bytes);
         let largest = |entry: &CoreEntry| entry.largest[holding as usize].load(SeqCst);
         let top = self.entries.iter().max_by_key(|entry| largest(entry)).expect("this core");
         if bytes >= largest(top) / 8 * 7 {

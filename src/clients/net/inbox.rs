@@ -28,7 +28,7 @@ pub struct ClientInbox(pub(crate) Arc<InboxQueues>);
 
 #[derive(Debug)]
 pub(crate) struct InboxQueues {
-    pub(crate) waiting: ArrayQueue<Accepted>,
+    pub(crate) connections: ArrayQueue<Accepted>,
     /// Requests from other threads, such as the AdminServer's.
     inquiries: ArrayQueue<Inquiry>,
     /// Set by the accept thread if the core has stopped taking connections. The core clears it when it runs
@@ -36,13 +36,12 @@ pub(crate) struct InboxQueues {
     pub(crate) is_stalled: AtomicBool,
 }
 
-/// The most inquiries that wait for one core.
 const INQUIRIES_MAX: usize = 16;
 
 impl Default for ClientInbox {
     fn default() -> Self {
         Self(Arc::new(InboxQueues {
-            waiting: ArrayQueue::new(limits::INBOX_SLOTS),
+            connections: ArrayQueue::new(limits::INBOX_SLOTS),
             inquiries: ArrayQueue::new(INQUIRIES_MAX),
             is_stalled: AtomicBool::new(false),
         }))
@@ -51,7 +50,7 @@ impl Default for ClientInbox {
 
 impl ClientInbox {
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.waiting.is_empty() && self.0.inquiries.is_empty()
+        self.0.connections.is_empty() && self.0.inquiries.is_empty()
     }
 
     /// Submits a request for all cores through this one. Returns false if the core is stalled or its inbox is
@@ -60,16 +59,14 @@ impl ClientInbox {
         !self.0.is_stalled.load(Relaxed) && self.0.inquiries.push(inquiry.clone()).is_ok()
     }
 
-    /// The inquiry that has waited longest.
     pub(crate) fn take_inquiry(&self) -> Option<Inquiry> {
         self.0.inquiries.pop()
     }
 
-    /// The connection that has waited longest.
-    pub(crate) fn take(&self) -> Option<Accepted> {
+    pub(crate) fn take_connection(&self) -> Option<Accepted> {
         if self.0.is_stalled.load(Relaxed) {
             self.0.is_stalled.store(false, Relaxed);
         }
-        self.0.waiting.pop()
+        self.0.connections.pop()
     }
 }

@@ -34,7 +34,7 @@ pub(crate) fn may_linger(connections: &mut Connections, load: &Load, id: Connect
             connection.phase() == Phase::Serving
                 && !connection.outstanding.is_empty()
                 && requests - connection.outstanding.len() >= CROWD_REQUESTS
-                && !connection.output.has_event
+                && !connection.output.has_unsent_event
                 && !connection.hold.is_waiting()
                 && (1..SEND_AT_ONCE_BYTES).contains(&connection.output.len())
         })
@@ -51,7 +51,7 @@ pub(crate) struct Lingering {
 
 impl Lingering {
     /// Starts the connection's delay at `now_ns`, unless it has started already.
-    pub(crate) fn keep(&mut self, id: ConnectionId, now_ns: u64) {
+    pub(crate) fn delay(&mut self, id: ConnectionId, now_ns: u64) {
         let slot = id.slot as usize;
         if self.due_ns.len() <= slot {
             self.due_ns.resize(slot + 1, 0);
@@ -69,13 +69,11 @@ impl Lingering {
         }
     }
 
-    /// When the next answers are due, nanoseconds.
     pub(crate) fn next_due_ns(&mut self) -> Option<u64> {
         while self.queue.pop_front_if(|(id, due_ns)| self.due_ns[id.slot as usize] != *due_ns).is_some() {}
         self.queue.front().map(|(_, due_ns)| *due_ns)
     }
 
-    /// A connection whose answers have waited long enough.
     pub(crate) fn take_due(&mut self, now_ns: u64) -> Option<ConnectionId> {
         self.next_due_ns().filter(|due_ns| *due_ns <= now_ns)?;
         let (id, _) = self.queue.pop_front()?;
@@ -98,12 +96,12 @@ mod tests {
     fn oldest_reply_sets_deadline() {
         let mut lingering = Lingering::default();
         for (slot, now_ns) in [(7, 10), (3, 20), (7, 30), (5, 40)] {
-            lingering.keep(id(slot), now_ns);
+            lingering.delay(id(slot), now_ns);
         }
         assert_eq!(lingering.take_due(LINGER_NS_MAX + 9), None);
         assert_eq!(lingering.take_due(LINGER_NS_MAX + 10), Some(id(7)));
         lingering.forget(id(3));
-        lingering.keep(id(3), 50);
+        lingering.delay(id(3), 50);
         assert_eq!(lingering.next_due_ns(), Some(LINGER_NS_MAX + 40));
         let rest: Vec<_> = std::iter::from_fn(|| lingering.take_due(u64::MAX)).collect();
         assert_eq!((rest, lingering.next_due_ns()), (vec![id(5), id(3)], None));

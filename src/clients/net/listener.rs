@@ -27,7 +27,6 @@ use std::{
 /// How long accepting pauses after an error such as "too many open files" (R6), and while all inboxes are full, milliseconds.
 pub(crate) const ACCEPT_PAUSE_MS: u64 = 10;
 
-/// The result of one call to accept.
 pub(crate) enum AcceptOutcome {
     /// An accepted socket and its peer. The connection counts against the limits already.
     New(OwnedFd, SocketAddr),
@@ -91,7 +90,8 @@ impl ClientAcceptor {
         if let Some(cfg) = self.reloads.take() {
             self.config.reload(&cfg);
         }
-        if !self.shared.has_memory_for(host, self.shared.ledger.is_crowded(self.config.buffers.budget)) {
+        let lacks_room = self.shared.ledger.lacks_connection_room(self.config.buffers.budget);
+        if !self.shared.has_memory_for(host, lacks_room) {
             self.refuse(socket, peer, Disconnect::ConnectionMemory, now_ms);
             return AcceptOutcome::Gone;
         }

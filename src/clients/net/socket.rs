@@ -24,12 +24,10 @@ pub(crate) struct Socket {
     /// The size of its receive buffer at the last measurement, and whether that is locked.
     pub(crate) input_buffer_bytes: usize,
     is_input_locked: bool,
-    /// Whether the last measurement has found traffic.
-    is_active: bool,
+    had_traffic: bool,
     /// Whether its `TCP_NOTSENT_LOWAT` is lowered.
     is_narrowed: bool,
-    /// Whether the socket is in the read queue.
-    pub(crate) is_queued: bool,
+    pub(crate) is_in_read_queue: bool,
     /// A read has returned the end of input, or an error.
     has_ended: bool,
 }
@@ -48,10 +46,10 @@ impl Socket {
             id,
             input_buffer_bytes,
             is_input_locked: false,
-            is_active: false,
+            had_traffic: false,
             buffered_bytes: 0,
             is_narrowed: false,
-            is_queued: false,
+            is_in_read_queue: false,
             has_ended: false,
         }
     }
@@ -64,7 +62,7 @@ impl Socket {
     /// Adds the socket to the read queue if it may have input, unless it is there already.
     #[inline]
     pub(crate) fn queue_if_readable(&mut self, queue: &mut VecDeque<ConnectionId>) {
-        if self.has_input() && !std::mem::replace(&mut self.is_queued, true) {
+        if self.has_input() && !std::mem::replace(&mut self.is_in_read_queue, true) {
             queue.push_back(self.id);
         }
     }
@@ -87,8 +85,8 @@ impl Socket {
     /// Measures the bytes in the kernel's buffers and in those of TLS. An idle socket counts as empty.
     pub(crate) fn measure(&mut self) -> SocketMemory {
         let is_full = self.stream.is_full();
-        self.is_active = self.buffered_bytes >= PIECE_BYTES || self.stream.has_input();
-        if !self.is_active {
+        self.had_traffic = self.buffered_bytes >= PIECE_BYTES || self.stream.has_input();
+        if !self.had_traffic {
             return SocketMemory { is_full, ..SocketMemory::default() };
         }
         let kernel = kernel_buffers::measure(&self.stream);
@@ -143,6 +141,7 @@ impl Socket {
     pub(crate) fn limit_input(&mut self, budget: ReceiveBudget) {
         let bytes = self.input_buffer_bytes;
         let must_lock = !budget.may_grow(bytes, self.is_input_locked);
+        // A kernel without `SO_BUF_LOCK` locks the buffer when its size is set.
         if std::mem::replace(&mut self.is_input_locked, must_lock) != must_lock
             && !kernel_buffers::lock_input(&self.stream, must_lock)
             && must_lock
@@ -150,7 +149,7 @@ impl Socket {
             kernel_buffers::set_input(&self.stream, bytes);
         }
         let is_small = 2 * bytes <= budget.equal_part && bytes < kernel_buffers::INPUT_BYTES_SETTABLE;
-        if must_lock && self.is_active && is_small {
+        if must_lock && self.had_traffic && is_small {
             kernel_buffers::enlarge_input(&self.stream, budget.equal_part);
         }
     }

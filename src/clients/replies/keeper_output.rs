@@ -10,7 +10,7 @@ pub(crate) fn output<'a>(
     connection: &'a mut Connection,
 ) -> Option<(&'a [u8], Phase)> {
     let mut translator = connection.translator.take()?;
-    translator.encode_replies(replies.front(connection));
+    translator.encode_replies(replies.next_to_send(connection));
     let phase = match connection.phase() {
         Phase::Finishing if translator.replies.plain_bytes < connection.output.len() => Phase::Serving,
         phase => phase,
@@ -26,7 +26,7 @@ pub(crate) fn sent(replies: &mut ReplyWriter, connection: &mut Connection, count
         connection.translator.as_mut().map_or(count, |translator| translator.replies.sent(count));
     // The socket may have room for the next piece.
     if (1..connection.output.len()).contains(&plain_bytes) {
-        replies.mark_notified(connection);
+        replies.mark_dirty_lazily(connection);
     }
     plain_bytes
 }

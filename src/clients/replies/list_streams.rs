@@ -30,7 +30,6 @@ enum Stage {
     Done,
 }
 
-/// One reply that is being sent.
 #[derive(Debug)]
 struct ListStream {
     connection: ConnectionId,
@@ -65,7 +64,7 @@ impl ListStream {
             Stage::Sending => {
                 let is_complete = lists::read_names(reader, list, &mut self.last_child, |name| {
                     jute::put_text(&mut piece, name);
-                    piece.len() < bounds::gather_bytes()
+                    piece.len() < bounds::half_send_bytes()
                 });
                 if is_complete {
                     self.stat.iter().for_each(|stat| stat.encode(&mut piece));
@@ -93,7 +92,6 @@ impl ListStream {
     }
 }
 
-/// The streams of one core.
 #[derive(Debug, Default)]
 pub(super) struct ListStreams {
     /// Served round-robin.
@@ -105,7 +103,7 @@ pub(super) struct ListStreams {
 impl ListStreams {
     /// The memory that one stream is charged beside its current piece.
     pub(super) fn charge_bytes() -> usize {
-        bounds::gather_bytes()
+        bounds::half_send_bytes()
     }
 
     /// Takes the next position in the output for the reply to a getChildren, or with `stat` a getChildren2.

@@ -38,7 +38,6 @@ const EVENT_COPIES_BYTES: usize = 4 << 20;
 /// znode.
 const SHARED_VALUE_BYTES_MIN: usize = 512;
 
-/// The output side of one client core.
 #[derive(Debug)]
 pub(crate) struct ReplyWriter {
     counters: Arc<CoreCounters>,
@@ -51,9 +50,9 @@ pub(crate) struct ReplyWriter {
     /// A buffer in which short segments are copied together for a send.
     scratch: Vec<u8>,
     /// Connections to flush in this turn.
-    answered: Vec<ConnectionId>,
+    dirty: Vec<ConnectionId>,
     /// Connections that have only events, or the rest of a long output. They may wait for a later turn.
-    notified: VecDeque<ConnectionId>,
+    lazily_dirty: VecDeque<ConnectionId>,
     /// Bytes that were freed since memory was last given back to the kernel.
     freed_bytes: usize,
     freed_bytes_max: usize,
@@ -61,7 +60,8 @@ pub(crate) struct ReplyWriter {
 
 /// Whether so many bytes are sent faster from the connection's own buffer than from a block.
 fn is_worth_copying(connection: &Connection, bytes: usize) -> bool {
-    bytes < if connection.sends_in_place() { bounds::large_message_bytes() } else { bounds::gather_bytes() }
+    let is_in_place = connection.sends_in_place();
+    bytes < if is_in_place { bounds::large_message_bytes() } else { bounds::half_send_bytes() }
 }
 
 impl ReplyWriter {
@@ -74,8 +74,8 @@ impl ReplyWriter {
             streams: ListStreams::default(),
             values: BlockCache::default(),
             scratch: Vec::new(),
-            answered: Vec::new(),
-            notified: VecDeque::new(),
+            dirty: Vec::new(),
+            lazily_dirty: VecDeque::new(),
             freed_bytes: 0,
             freed_bytes_max: 0,
         };
@@ -95,7 +95,6 @@ impl ReplyWriter {
         &self.blocks
     }
 
-    /// Writes one reply.
     #[inline(always)]
     pub(crate) fn write(
         &mut self,
@@ -129,7 +128,7 @@ impl ReplyWriter {
         if is_worth_copying(connection, body.len()) {
             return self.write(connection, header, |out| out.extend_from_slice(&body));
         }
-        let body = self.blocks.insert_as(body.len(), body);
+        let body = self.blocks.insert_charged(body.len(), body);
         self.write_segment(connection, header, body, None, 0);
     }
 
@@ -144,8 +143,9 @@ impl ReplyWriter {
     ) -> Result<(), Wait> {
         let data = node.data();
         let bytes = data.map_or(0, <[u8]>::len);
+        // A large value may be shared. A medium one is shared once the connection has much output.
         if bytes >= SHARED_VALUE_BYTES_MIN.min(bounds::large_message_bytes())
-            && (bytes >= bounds::large_message_bytes() || connection.output.len() >= memory.pause_bytes())
+            && (bytes >= bounds::large_message_bytes() || connection.output.len() >= memory.unread_limit())
         {
             return self.write_large_data(memory, connection, header, *node);
         }
@@ -164,11 +164,11 @@ impl ReplyWriter {
         let (stat, bytes) = (node.stat(), size_of::<i32>() + node.data_bytes());
         let (key, charge) = ((node.path(), [stat.czxid, stat.mzxid]), memory.reply_charge(bytes));
         if let Some(value) = self.values.find(key) {
-            self.write_segment(connection, header, value, Some(stat), memory.pause_bytes());
+            self.write_segment(connection, header, value, Some(stat), memory.unread_limit());
             return Ok(());
         }
         memory.reserve_reply(connection, charge)?;
-        if is_worth_copying(connection, bytes) && connection.output.len() + bytes < memory.pause_bytes() {
+        if is_worth_copying(connection, bytes) && connection.output.len() + bytes < memory.unread_limit() {
             self.write(connection, header, |out| {
                 out.reserve(bytes + Stat::ENCODED_BYTES);
                 reply::put_data(out, node.data(), &stat);
@@ -176,9 +176,9 @@ impl ReplyWriter {
         } else {
             let mut value = Vec::with_capacity(bytes);
             jute::put_buffer(&mut value, node.data());
-            let value = self.blocks.insert_as(charge, value);
+            let value = self.blocks.insert_charged(charge, value);
             self.values.insert(key, value, &mut self.blocks);
-            self.write_segment(connection, header, value, Some(stat), memory.pause_bytes());
+            self.write_segment(connection, header, value, Some(stat), memory.unread_limit());
         }
         Ok(())
     }
@@ -199,12 +199,12 @@ impl ReplyWriter {
         stat: Option<Stat>,
     ) -> Result<(), Wait> {
         // A retry uses the size that the first attempt measured.
-        let mut bytes = connection.hold.wanted_bytes();
+        let mut bytes = connection.hold.awaited_memory();
         if bytes == 0 && !lists::is_long(node) {
             connection.output.take_spare(&mut self.spare);
             let out = &mut connection.output.tail;
             let before = out.len();
-            let (mut names_bytes, bytes_max) = (0, memory.pause_bytes());
+            let (mut names_bytes, bytes_max) = (0, memory.unread_limit());
             let names = node.children().take_while(|name| {
                 names_bytes += name.len();
                 names_bytes < bytes_max
@@ -222,13 +222,14 @@ impl ReplyWriter {
             *out = out[..before].to_vec();
             bytes = lists::exact_bytes(node);
         }
-        if let Some(names) = self.lists.find(node) {
+        if let Some(names) = self.lists.find_cached(node) {
             self.counters.list_cache_hits.increment();
-            self.write_segment(connection, header, names, stat, memory.pause_bytes());
+            self.write_segment(connection, header, names, stat, memory.unread_limit());
             return Ok(());
         }
         bytes = bytes.max(lists::estimated_bytes(node));
         let mut reserved = 0;
+        // Reserve the estimate before the names are measured. They are measured only if memory is tight.
         if memory.can_share_list(bytes) {
             reserved = bytes;
             memory.reserve_reply(connection, reserved)?;
@@ -242,7 +243,7 @@ impl ReplyWriter {
         self.counters.list_cache_misses.increment();
         if is_shared {
             let names = self.lists.encode(node, header.zxid, bytes, &mut self.blocks);
-            self.write_segment(connection, header, names, stat, memory.pause_bytes());
+            self.write_segment(connection, header, names, stat, memory.unread_limit());
         } else {
             self.streams.begin(connection, header, node, stat, &mut self.blocks);
             self.count_packet(connection);
@@ -252,16 +253,16 @@ impl ReplyWriter {
         Ok(())
     }
 
-    /// Writes the reply to a getAllChildrenNumber that is counted in pieces, from `first` on. The core's reader must hold
-    /// [`Self::list_view`] afterwards.
+    /// Writes the reply to a getAllChildrenNumber that is counted in pieces, from `initial_count` on. The
+    /// core's reader must hold [`Self::list_view`] afterwards.
     pub(crate) fn write_long_count(
         &mut self,
         connection: &mut Connection,
         header: ReplyHeader,
         node: &NodeRef<'_>,
-        first: i32,
+        initial_count: i32,
     ) {
-        let placeholder = self.lists.begin_count(node, header.zxid, first, &mut self.blocks);
+        let placeholder = self.lists.begin_count(node, header.zxid, initial_count, &mut self.blocks);
         self.write_segment(connection, header, placeholder, None, 0);
     }
 
@@ -271,7 +272,7 @@ impl ReplyWriter {
         &mut self,
         connection: &mut Connection,
         header: ReplyHeader,
-        names: BlockSegment,
+        body: BlockSegment,
         stat: Option<Stat>,
         copied_bytes_max: usize,
     ) {
@@ -281,26 +282,26 @@ impl ReplyWriter {
             header.encode(out);
         };
         connection.output.take_spare(&mut self.spare);
-        if let Some(waiters) = self.lists.waiters(names) {
+        if let Some(waiters) = self.lists.waiters(body) {
             let mut bytes = Vec::new();
             put_header(&mut bytes, other_bytes);
             let pending = self.blocks.insert_pending(bytes);
             waiters.push((connection.id, pending.block));
             connection.output.push_shared(pending, &mut self.blocks);
-            connection.output.push_shared(names, &mut self.blocks);
+            connection.output.push_shared(body, &mut self.blocks);
         } else {
-            put_header(&mut connection.output.tail, other_bytes + names.len());
-            let output_bytes = connection.output.len() + names.len();
-            if is_worth_copying(connection, names.len())
-                && output_bytes < bounds::gather_bytes().min(copied_bytes_max)
+            put_header(&mut connection.output.tail, other_bytes + body.len());
+            let output_bytes = connection.output.len() + body.len();
+            if is_worth_copying(connection, body.len())
+                && output_bytes < bounds::half_send_bytes().min(copied_bytes_max)
             {
-                connection.output.tail.extend_from_slice(self.blocks.bytes(names));
+                connection.output.tail.extend_from_slice(self.blocks.bytes(body));
             } else {
-                connection.output.push_shared(names, &mut self.blocks);
+                connection.output.push_shared(body, &mut self.blocks);
             }
         }
         stat.iter().for_each(|stat| stat.encode(&mut connection.output.tail));
-        self.count_reply(connection, frame::LENGTH_BYTES + other_bytes + names.len());
+        self.count_reply(connection, frame::LENGTH_BYTES + other_bytes + body.len());
     }
 
     /// The view that the core's reader must hold, while a list is being built or sent in pieces.
@@ -328,18 +329,18 @@ impl ReplyWriter {
         connections: &mut Connections,
     ) {
         let least_bytes = self.streams.least_process_bytes(memory.server_bytes());
-        if least_bytes.is_some_and(|bytes| memory.must_drop_views(bytes)) {
+        if least_bytes.is_some_and(|bytes| memory.must_cancel_list_streams(bytes)) {
             self.cancel_old_streams(reader.view(), connections);
         }
         if let Some(connection) = self.streams.step(reader, connections, &mut self.blocks) {
-            self.mark_notified(connection);
+            self.mark_dirty_lazily(connection);
         }
         let charge = |bytes| memory.reply_charge(bytes);
         self.lists.build_piece(reader, &mut self.blocks, charge, |(id, header), names, blocks| {
             if let Some(connection) = connections.get(id).filter(|connection| !connection.is_dead()) {
                 connection.output.complete_list(header, names, blocks);
                 if connection.output.set_dirty() {
-                    self.notified.push_back(id);
+                    self.lazily_dirty.push_back(id);
                 }
             }
         });
@@ -355,9 +356,8 @@ impl ReplyWriter {
         }
     }
 
-    /// Whether the children of `node` are encoded already.
-    pub(crate) fn has_list(&self, node: &NodeRef<'_>) -> bool {
-        self.lists.find(node).is_some()
+    pub(crate) fn has_cached_list(&self, node: &NodeRef<'_>) -> bool {
+        self.lists.find_cached(node).is_some()
     }
 
     /// Writes the answer to a four-letter command.
@@ -365,7 +365,7 @@ impl ReplyWriter {
         if text.len() < bounds::large_message_bytes() {
             connection.output.tail.put_slice(text.as_bytes());
         } else {
-            let text = self.blocks.insert_as(memory.reply_charge(text.len()), text.into_bytes());
+            let text = self.blocks.insert_charged(memory.reply_charge(text.len()), text.into_bytes());
             connection.output.push_shared(text, &mut self.blocks);
         }
         self.counters.packets_sent.increment();
@@ -391,7 +391,7 @@ impl ReplyWriter {
             let events = *shared.get_or_insert_with(|| self.blocks.insert_events(key, events));
             connection.output.push_shared(events, &mut self.blocks);
         }
-        connection.output.has_event = true;
+        connection.output.has_unsent_event = true;
         connection.stats.sent += count;
         self.counters.packets_sent.add(count);
     }
@@ -400,10 +400,10 @@ impl ReplyWriter {
     #[inline]
     pub(crate) fn put_back(&mut self, connections: &mut Connections, mut connection: Box<Connection>) {
         if !connection.output.is_empty() || connection.is_ending() {
-            connection.output.move_large_tail(&mut self.blocks);
+            connection.output.move_large_tail_to_block(&mut self.blocks);
             self.mark_dirty(&mut connection);
         }
-        connection.outstanding.shrink();
+        connection.outstanding.free_if_empty();
         connections.put_back(connection);
     }
 
@@ -430,7 +430,7 @@ impl ReplyWriter {
         let before = connection.output.len();
         self.write_packet(connection, event);
         connection.output.note_reply(connection.output.len() - before);
-        connection.output.has_event = true;
+        connection.output.has_unsent_event = true;
     }
 
     #[inline(always)]
@@ -466,15 +466,15 @@ impl ReplyWriter {
     /// Lists the connection as *dirty*, so that it is flushed when this turn ends.
     pub(crate) fn mark_dirty(&mut self, connection: &mut Connection) {
         if connection.output.set_dirty() {
-            self.answered.push(connection.id);
+            self.dirty.push(connection.id);
         }
     }
 
-    /// As [`Self::mark_dirty`], after an event. The flush may wait for a later turn, so that an event with ten thousand watchers
-    /// does not delay all replies.
-    pub(crate) fn mark_notified(&mut self, connection: &mut Connection) {
+    /// As [`Self::mark_dirty`], after an event or a piece of a long output. The flush may wait for a later
+    /// turn, so that an event with ten thousand watchers does not delay all replies.
+    pub(crate) fn mark_dirty_lazily(&mut self, connection: &mut Connection) {
         if connection.output.set_dirty() {
-            self.notified.push_back(connection.id);
+            self.lazily_dirty.push_back(connection.id);
         }
     }
 
@@ -486,27 +486,25 @@ impl ReplyWriter {
             out.push(id);
             Some(connection.output.len())
         };
-        for id in self.answered.drain(..) {
+        for id in self.dirty.drain(..) {
             take(id);
         }
         let (mut count, mut bytes) = (0, 0);
         while count < limits::NOTIFIED_PER_TURN
             && bytes < limits::BULK_BYTES_PER_TURN
-            && let Some(id) = self.notified.pop_front()
+            && let Some(id) = self.lazily_dirty.pop_front()
         {
             count += 1;
             bytes += take(id).unwrap_or(0).min(bounds::send_bytes());
         }
-        !self.notified.is_empty()
+        !self.lazily_dirty.is_empty()
     }
 
-    /// Whether a connection is listed for the next turn.
-    pub(crate) fn has_dirty(&self) -> bool {
-        !self.notified.is_empty()
+    pub(crate) fn has_lazily_dirty(&self) -> bool {
+        !self.lazily_dirty.is_empty()
     }
 
-    /// The bytes for the connection's next send.
-    pub(crate) fn front<'a>(&'a mut self, connection: &'a Connection) -> &'a [u8] {
+    pub(crate) fn next_to_send<'a>(&'a mut self, connection: &'a Connection) -> &'a [u8] {
         connection.output.front(&self.blocks, &mut self.scratch)
     }
 
@@ -514,9 +512,10 @@ impl ReplyWriter {
     pub(crate) fn sent(&mut self, connection: &mut Connection, count: usize) {
         connection.output.advance(count, &mut self.blocks, &mut self.spare);
         // That may have been one piece of a long output, with space left in the socket.
-        if !connection.output.is_empty() && (count >= bounds::gather_bytes() || self.awaits_list(connection))
+        if !connection.output.is_empty()
+            && (count >= bounds::half_send_bytes() || self.awaits_list(connection))
         {
-            self.mark_notified(connection);
+            self.mark_dirty_lazily(connection);
         }
     }
 
@@ -525,8 +524,7 @@ impl ReplyWriter {
         connection.output.first_block().is_some_and(|block| self.blocks.is_pending(block))
     }
 
-    /// Drops the connection's unsent output.
-    pub(crate) fn discard(&mut self, connection: &mut Connection) {
+    pub(crate) fn discard_output(&mut self, connection: &mut Connection) {
         connection.output.discard(&mut self.blocks);
     }
 

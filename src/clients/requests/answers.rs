@@ -36,8 +36,7 @@ pub(crate) enum Completion<'a> {
 }
 
 impl Completion<'_> {
-    /// Whether this is the kind of answer that a request waits for.
-    pub(crate) const fn answers(&self, request: &WaitsFor) -> bool {
+    pub(crate) const fn is_answer_to(&self, request: &WaitsFor) -> bool {
         match self {
             Self::Write(..) => matches!(request, WaitsFor::Write(_)),
             Self::Synced => matches!(request, WaitsFor::Sync(_)),
@@ -46,7 +45,7 @@ impl Completion<'_> {
     }
 
     /// Combines the answer with its request into an owned value that can wait in the queue.
-    pub(crate) fn keep(self, waits_for: WaitsFor) -> Outcome {
+    pub(crate) fn into_outcome(self, waits_for: WaitsFor) -> Outcome {
         match (self, waits_for) {
             (Self::Write(answer, _), WaitsFor::Write(op)) => Outcome::Write(op, answer.clone()),
             (Self::Synced, WaitsFor::Sync(body)) => Outcome::Synced(body),

@@ -92,7 +92,7 @@ impl Core {
     }
 
     /// Whether an answer for this connection belongs in the backlog. If so, the caller must add it.
-    fn defers_for(&mut self, id: ConnectionId) -> bool {
+    fn must_defer_for(&mut self, id: ConnectionId) -> bool {
         if id.core != self.index() || !self.watches.is_behind(id) {
             return false;
         }
@@ -108,7 +108,7 @@ impl Core {
     #[cold]
     pub(super) fn finish_or_defer(&mut self, batch: &Arc<CommitBatch>, index: usize) {
         let step = &batch.steps[index];
-        if step.answer.as_ref().is_some_and(|(reply_to, _)| self.defers_for(reply_to.connection)) {
+        if step.answer.as_ref().is_some_and(|(reply_to, _)| self.must_defer_for(reply_to.connection)) {
             let answer = BacklogEntry::Answer { batch: Arc::clone(batch), step: index };
             self.downlink.backlog.entries.push_back(answer);
         } else {
@@ -118,15 +118,15 @@ impl Core {
 
     /// Whether a delivery belongs in the backlog, which is not empty. If so, the caller must add it.
     #[cold]
-    pub(super) fn defers(&mut self, delivery: &Delivery) -> bool {
+    pub(super) fn must_defer(&mut self, delivery: &Delivery) -> bool {
         match delivery {
             Delivery::Synced { reply_to }
             | Delivery::Ephemerals { reply_to, .. }
             | Delivery::Failed { reply_to, .. }
-            | Delivery::LocalClosed { reply_to, .. } => self.defers_for(reply_to.connection),
+            | Delivery::LocalClosed { reply_to, .. } => self.must_defer_for(reply_to.connection),
             // The earlier replies are sent first. The other reasons discard the output.
             Delivery::Close { connection, reason } => {
-                *reason == CloseReason::PassedOver && self.defers_for(*connection)
+                *reason == CloseReason::PassedOver && self.must_defer_for(*connection)
             }
             // These concern all connections.
             Delivery::Serve(_)
@@ -171,8 +171,8 @@ impl Core {
         } else if !self.downlink.backlog.turns.is_multiple_of(TURNS_PER_FLUSH) {
             return;
         }
-        for connection in self.connections.iter().filter(|connection| connection.output.has_event) {
-            self.replies.mark_notified(connection);
+        for connection in self.connections.iter().filter(|connection| connection.output.has_unsent_event) {
+            self.replies.mark_dirty_lazily(connection);
         }
     }
 

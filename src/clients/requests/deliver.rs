@@ -46,9 +46,10 @@ impl Core {
     /// Handles the deliveries in the lane. Returns whether there were any.
     pub fn drain(&mut self) -> bool {
         // Checked before draining: if true, the lane holds every write that any client had seen when the last bytes arrived.
-        let was_complete = self.downlink.lane.is_whole();
+        let was_whole = self.downlink.lane.is_whole();
         let has_any = self.take_deliveries();
-        self.downlink.note_drained(was_complete);
+        self.downlink.note_drained(was_whole);
+        // The pipeline may have deliveries that did not fit into the lane.
         if has_any && !self.downlink.lane.is_whole() {
             self.uplink.note_free_slots();
         }
@@ -71,7 +72,7 @@ impl Core {
             let Some(delivery) = self.downlink.lane.pop() else { break };
             self.audit_delivery(&delivery);
             let view = self.reader.view();
-            if !self.downlink.backlog.is_empty() && self.defers(&delivery) {
+            if !self.downlink.backlog.is_empty() && self.must_defer(&delivery) {
                 self.downlink.backlog.entries.push_back(BacklogEntry::Delivery { view, delivery });
             } else {
                 self.deliver(delivery, view);
@@ -225,7 +226,7 @@ impl Core {
         self.replies.forget_lists(&mut self.connections, reason);
         self.reader.hold_view(None);
         self.connections.by_session.clear();
-        self.liveness.forget_all(&mut self.connections);
+        self.liveness.forget_all_touches(&mut self.connections);
     }
 
     /// The first step from `first` on that may concern this core. With many cores, most steps concern others.
@@ -245,6 +246,7 @@ impl Core {
     }
 
     fn deliver_batch(&mut self, BatchRest { batch, step: mut next, mut change, .. }: BatchRest) {
+        // If `change` is not 0, the step `next` was interrupted after the events of that many changes.
         while let Some(index) = if change > 0 { Some(next) } else { self.next_own_step(&batch.steps, next) } {
             let step = &batch.steps[index];
             next = index + 1;
@@ -323,7 +325,7 @@ impl Core {
             return self.uplink.send(Submission::Gone { connection: id, session, heard: None });
         };
         if self.session_opener().establish(&mut connection, session, timeout_ms) {
-            self.scheduler.rearmed.push(id);
+            self.scheduler.ready_for_input.push(id);
             let outcome = self.consume_buffered(&mut connection);
             self.park(&mut connection, outcome);
         }
@@ -342,7 +344,7 @@ impl Core {
             // The connection's last touch is out of date: the session may have another timeout on its new
             // connection.
             if let Some(connection) = self.connections.get(id) {
-                self.liveness.forget(connection);
+                self.liveness.forget_touch(connection);
             }
             // All its requests are in the lane by now, and its socket is not read again.
             self.uplink.send(Submission::Closed { connection: id });
@@ -389,7 +391,7 @@ impl Core {
         if connection.is_ending() {
             return self.replies.put_back(&mut self.connections, connection);
         }
-        let position = connection.outstanding.find(reply_to.xid, |request| completion.answers(request));
+        let position = connection.outstanding.find(reply_to.xid, |request| completion.is_answer_to(request));
         let position = position.expect("the pipeline answered what nobody asked");
         let transaction = if let Completion::Write(_, step) = completion { step } else { None };
         if let Some(step) = transaction {
@@ -406,7 +408,7 @@ impl Core {
                     self.answer_write(&mut connection, view, op, request, answer, step);
                 }
                 (waits_for, completion) => {
-                    self.answer_outcome(&mut connection, view, request, completion.keep(waits_for));
+                    self.answer_outcome(&mut connection, view, request, completion.into_outcome(waits_for));
                 }
             }
             let outcome = self.answer_queue(&mut connection);
@@ -414,7 +416,7 @@ impl Core {
         } else if transaction.is_some() && connection.outstanding.has_read_before(position) {
             self.close_overtaken(&mut connection);
         } else {
-            connection.outstanding.keep(position, |waits_for| completion.keep(waits_for));
+            connection.outstanding.store_answer(position, |waits_for| completion.into_outcome(waits_for));
         }
         self.replies.put_back(&mut self.connections, connection);
     }

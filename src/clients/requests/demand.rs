@@ -37,8 +37,8 @@ pub(super) fn time_needed(reader: &Reader, replies: &ReplyWriter, op: OpCode, bo
     let large_bytes = bounds::large_message_bytes();
     let (is_long, demand) = match op {
         OpCode::GetChildren | OpCode::GetChildren2 => {
-            let node =
-                node_of(reader, body).filter(|node| !replies.has_list(node) && lists::is_long(node))?;
+            let node = node_of(reader, body)
+                .filter(|node| !replies.has_cached_list(node) && lists::is_long(node))?;
             (true, if lists::needs_pieces(&node) { Demand::SeveralTurns } else { Demand::OneTurn })
         }
         // A count is short only for a znode without children. `short_count` is `None` for a large subtree.
@@ -50,7 +50,7 @@ pub(super) fn time_needed(reader: &Reader, replies: &ReplyWriter, op: OpCode, bo
         OpCode::MultiRead => {
             (body.len() >= large_bytes || multi_read_bytes(reader, body) >= large_bytes, Demand::OneTurn)
         }
-        OpCode::KEEPER => return keeper::demand(reader, body),
+        OpCode::KEEPER => return keeper::time_needed(reader, body),
         _ => return None,
     };
     is_long.then_some(demand)

@@ -79,9 +79,9 @@ impl Core {
             self.context.close(connection, Disconnect::LargeRequests { bytes: payload.len() });
             return Ok(());
         }
-        if connection.hold.is_retried() {
+        if connection.hold.is_being_retried() {
             slow::log_input_wait(&self.context, &mut self.slow_warnings, connection, op, body);
-            if self.is_overdue(connection) && op.is_some_and(may_be_throttled) {
+            if self.must_throttle(connection) && op.is_some_and(may_be_throttled) {
                 self.context.counters.throttled.increment();
                 return self.answer_in_order(connection, header.xid, WaitsFor::Throttled);
             }
@@ -129,14 +129,14 @@ impl Core {
                     connection.name(),
                     header.op
                 );
-                self.answer_in_order(connection, header.xid, WaitsFor::Refusal)?;
+                self.answer_in_order(connection, header.xid, WaitsFor::Unimplemented)?;
             }
         }
         Ok(())
     }
 
     /// Whether overload has held the connection's input back for longer than `throttled_op_wait_time` (R8).
-    pub(super) fn is_overdue(&self, connection: &Connection) -> bool {
+    pub(super) fn must_throttle(&self, connection: &Connection) -> bool {
         let most_ms = self.context.config.protection.throttled_wait_ms;
         most_ms.is_some_and(|most_ms| connection.hold.overload_ms(self.context.clock.now_ns()) > most_ms)
     }
@@ -159,11 +159,12 @@ impl Core {
             reply_bytes: 0,
             waits_for,
         };
-        intake::count(&self.context, &mut self.load, &request);
+        intake::count_request(&self.context, &mut self.load, &request);
         connection.outstanding.push(request);
     }
 
-    /// Answers a read at once if it can, and queues it otherwise. `keep` returns its body for the queue.
+    /// Answers a read at once if it can, and queues it otherwise. `owned_body` returns its body for the
+    /// queue.
     #[inline(always)]
     pub(super) fn take_read(
         &mut self,
@@ -171,7 +172,7 @@ impl Core {
         xid: Xid,
         op: OpCode,
         body: &[u8],
-        keep: impl FnOnce() -> Bytes,
+        owned_body: impl FnOnce() -> Bytes,
     ) -> Result<(), Wait> {
         let mut outcome = Ok(());
         if connection.outstanding.is_empty() {
@@ -184,7 +185,7 @@ impl Core {
         } else if op == OpCode::Ping && self.answer_passing_ping(connection, xid) {
             return Ok(());
         }
-        self.enqueue(connection, xid, body.len(), body.len(), WaitsFor::Local(op, keep()));
+        self.enqueue(connection, xid, body.len(), body.len(), WaitsFor::Local(op, owned_body()));
         outcome
     }
 
@@ -200,12 +201,12 @@ impl Core {
             identities => work + identities.iter().map(|id| id.id.len()).sum::<usize>(),
         };
         self.enqueue(connection, xid, body.len(), work, WaitsFor::Write(op));
-        self.load.reserve_replies(connection.outstanding.note_submitted());
-        if self.context.clock.now_ns() >= connection.next_record_ns && op != OpCode::CloseSession {
-            self.context.record_writer(connection, self.reader.view());
+        self.load.reserve_replies(connection.outstanding.note_write_submitted());
+        if self.context.clock.now_ns() >= connection.next_session_log_ns && op != OpCode::CloseSession {
+            self.context.add_to_session_log(connection, self.reader.view());
         }
         if let Some(audit) = &mut self.audit {
-            audit.note(connection, xid, op, &body);
+            audit.submitted(connection, xid, op, &body);
         }
         self.uplink.send(Submission::Write(Write {
             reply_to: ReplyAddress { connection: connection.id, xid },
@@ -235,7 +236,7 @@ impl Core {
         request: WaitsFor,
     ) -> Result<(), Wait> {
         // The body of a refused request is not kept.
-        let body_bytes = request.read().map_or(0, |(_, body)| body.len());
+        let body_bytes = request.as_read().map_or(0, |(_, body)| body.len());
         self.enqueue(connection, xid, body_bytes, body_bytes, request);
         self.answer_queue(connection)
     }

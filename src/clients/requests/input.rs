@@ -49,7 +49,6 @@ impl Core {
         self.consume_buffered(connection)
     }
 
-    /// Handles the connection's buffered input.
     pub(in crate::clients) fn consume_buffered(&mut self, connection: &mut Connection) -> Result<(), Wait> {
         if connection.translator.is_some() {
             return self.consume_translated(connection, &[]);
@@ -102,7 +101,7 @@ impl Core {
         bytes: &[u8],
         taken: &mut usize,
     ) -> Result<(), Wait> {
-        let (mut chunk, mut prefetched_end) = (Chunk::new(bytes, connection.hold.is_retried()), 0);
+        let (mut chunk, mut prefetched_end) = (Chunk::new(bytes, connection.hold.is_being_retried()), 0);
         let until_ns = self.context.clock.now_ns() + bounds::connection_ns();
         if connection.oversized.is_some() {
             let outcome;
@@ -116,7 +115,7 @@ impl Core {
             match connection.phase() {
                 Phase::Serving => {}
                 Phase::Fresh => match self.begin_handshake(connection, rest)? {
-                    0 => return intake::await_rest(&self.context, &mut self.load, connection, rest),
+                    0 => return intake::reserve_frame(&self.context, &mut self.load, connection, rest),
                     consumed => {
                         *taken += consumed;
                         continue;
@@ -138,7 +137,7 @@ impl Core {
             }
             let payload = match frame::cut(rest, self.context.config.frame_bytes_limit) {
                 Ok(Some(payload)) => payload,
-                Ok(None) => return intake::await_rest(&self.context, &mut self.load, connection, rest),
+                Ok(None) => return intake::reserve_frame(&self.context, &mut self.load, connection, rest),
                 Err(error) => {
                     let (consumed, outcome) = self.take_long_frame(connection, rest, error);
                     *taken += consumed;
@@ -180,7 +179,7 @@ impl Core {
             own_cost: connection.outstanding.cost(),
             frame_bytes: intake::frame_bytes(bytes),
             core_requests_max: self.context.config.outstanding_limit,
-            latency_ns: connection.stats.last_latency_ns,
+            last_latency_ns: connection.stats.last_latency_ns,
             now_ns: self.context.clock.now_ns(),
         };
         gate::may_take(&next, &self.load)
@@ -198,7 +197,7 @@ impl Core {
 
     #[inline(always)]
     pub(super) fn has_many_unread_replies(&self, connection: &Connection) -> bool {
-        connection.output.reply_bytes() >= self.context.memory.pause_bytes()
+        connection.output.reply_bytes() >= self.context.memory.unread_limit()
     }
 
     /// Estimates the connection's unanswered reads, and checks whether a write may pass them.
@@ -207,7 +206,7 @@ impl Core {
         let Connection { outstanding, identities, output, .. } = connection;
         let write_bytes = outstanding.write_bytes();
         let bytes_max = bounds::reserved_bytes().max(bounds::large_message_bytes());
-        let new_bytes = outstanding.estimate(bytes_max, |request| match request.read() {
+        let new_bytes = outstanding.estimate(bytes_max, |request| match request.as_read() {
             Some((op, body)) => demand::reply_bytes(&self.reader, op, body, write_bytes, identities),
             None if matches!(request, WaitsFor::Ephemerals) => BARRIER_BYTES,
             None => 0,
@@ -217,7 +216,8 @@ impl Core {
             self.context.clock.refresh();
             self.update_charge(0);
         }
-        let is_postponed = outstanding.head().is_some_and(|head| head.waits_for.read().is_some());
+        // A read is at the head only if it waits itself, because it would have been answered otherwise.
+        let is_postponed = outstanding.head().is_some_and(|head| head.waits_for.as_read().is_some());
         let reads = EarlierReads {
             is_resuming: outstanding.is_resuming(),
             has_barrier: new_bytes >= BARRIER_BYTES || is_postponed,
@@ -259,7 +259,6 @@ impl Core {
     }
 }
 
-/// The operation number in a request's header.
 #[inline(always)]
 fn op_number(payload: &[u8]) -> Option<i32> {
     payload.get(size_of::<Xid>()..)?.first_chunk().copied().map(i32::from_be_bytes)

@@ -124,7 +124,7 @@ impl Core {
     /// Buffers and handles a long frame of a Keeper client. Consumes nothing if more bytes are needed.
     fn take_keeper_frame(&mut self, connection: &mut Connection, bytes: &[u8]) -> Consumed {
         let Ok(Some(payload)) = frame::cut(bytes, usize::MAX) else {
-            return (0, intake::await_rest(&self.context, &mut self.load, connection, bytes));
+            return (0, intake::reserve_frame(&self.context, &mut self.load, connection, bytes));
         };
         if let Err(wait) = self.limit_rate(connection, payload) {
             return (0, Err(wait));

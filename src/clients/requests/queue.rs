@@ -42,13 +42,13 @@ impl Core {
             && !connection.is_ending()
         {
             self.update_charge(connection.output.tail.capacity());
-            if !connection.outstanding.has_write() {
+            if !connection.outstanding.has_submitted_write() {
                 self.may_answer(connection, &head.waits_for, until_ns)?;
             } else if self.context.memory.is_overdrawn() && self.has_many_unread_replies(connection) {
                 self.close_for_read_memory(connection);
                 break;
             }
-            if let Some((OpCode::GetEphemerals, body)) = head.waits_for.read()
+            if let Some((OpCode::GetEphemerals, body)) = head.waits_for.as_read()
                 && self.submit_ephemerals(connection, head.xid, body)
             {
                 connection.outstanding.note_ephemerals_submitted();
@@ -69,7 +69,7 @@ impl Core {
             is_slice_over: self.context.clock.now_ns() > until_ns,
         };
         gate::may_answer(&oldest)?;
-        head.read().map_or(Ok(()), |(op, body)| self.may_run(connection, op, body))
+        head.as_read().map_or(Ok(()), |(op, body)| self.may_run(connection, op, body))
     }
 
     /// Checks whether a read may run, if it is long.
@@ -83,7 +83,6 @@ impl Core {
         demand.map_or(Ok(()), |demand| gate::may_run(demand, turn))
     }
 
-    /// Takes the head out of the queue, and writes its reply.
     #[inline(always)]
     fn answer_head(&mut self, connection: &mut Connection) -> Result<(), Wait> {
         let head = intake::pop_request(&self.context, &mut self.load, connection).expect("it has a head");
@@ -100,7 +99,7 @@ impl Core {
                 let code = keeper::code_for(connection, ErrorCode::THROTTLED_OP);
                 self.replies.reply_code(connection, self.reader.view(), head.xid, code);
             }
-            WaitsFor::Refusal => {
+            WaitsFor::Unimplemented => {
                 self.replies.reply_code(connection, Zxid(-1), head.xid, ErrorCode::UNIMPLEMENTED);
                 self.close_after_flush(connection, Disconnect::UnknownOperation);
             }
@@ -114,7 +113,7 @@ impl Core {
     /// As [`Self::answer_local`], for a read that has left the queue.
     #[inline(always)]
     fn answer_queued_read(&mut self, connection: &mut Connection, read: &QueuedRequest) -> Result<(), Wait> {
-        let (op, body) = read.waits_for.read().expect("only reads are answered by the core");
+        let (op, body) = read.waits_for.as_read().expect("only reads are answered by the core");
         let own_identities = match &read.waits_for {
             WaitsFor::LocalAs(kept) => Some(std::mem::replace(&mut connection.identities, kept.2.clone())),
             _ => None,
@@ -135,11 +134,11 @@ impl Core {
         read: QueuedRequest,
         wait: Wait,
     ) -> Result<(), Wait> {
-        if connection.outstanding.has_write() {
+        if connection.outstanding.has_submitted_write() {
             self.close_for_read_memory(connection);
             return Ok(());
         }
-        intake::count(&self.context, &mut self.load, &read);
+        intake::count_request(&self.context, &mut self.load, &read);
         connection.outstanding.push_front(read);
         Err(wait)
     }
@@ -185,7 +184,9 @@ impl Core {
                 reads::serve_plain_get(&self.context, &self.reader, &mut self.replies, connection, xid, body)
         {
             outcome?;
-        } else if keeper::may_answer(op, body) && self.answer_keeper_read(connection, op, xid, body)? {
+        } else if keeper::may_be_keeper_read(op, body)
+            && self.answer_keeper_read(connection, op, xid, body)?
+        {
             (op, body) = keeper::counted_as(op, body);
         } else {
             self.local_reads().answer(connection, op, xid, body)?;

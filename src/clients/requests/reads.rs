@@ -111,7 +111,6 @@ impl LocalReads<'_> {
         ReplyHeader { xid, zxid: self.reader.view(), err: ErrorCode::OK }
     }
 
-    /// Writes a reply without a body.
     #[inline]
     pub(super) fn reply_code(&mut self, connection: &mut Connection, xid: Xid, code: ErrorCode) {
         self.replies.reply_code(connection, self.reader.view(), xid, code);
@@ -246,7 +245,7 @@ impl LocalReads<'_> {
         let view = ClientView::of(self.context, self.reader, connection);
         // A retry does no work until the memory that the last attempt needed is free.
         let outcome =
-            budget.charge(connection.hold.wanted_bytes()).and_then(|()| body(&view, &mut budget, &mut out));
+            budget.charge(connection.hold.awaited_memory()).and_then(|()| body(&view, &mut budget, &mut out));
         if let Some(bytes) = budget.wanted {
             return Err(self.context.memory.note_waiting(connection, bytes, Wait::ReplyMemory));
         }
@@ -320,7 +319,6 @@ impl LocalReads<'_> {
         }
     }
 
-    /// Whether a read of `path` finds a node that the connection may read.
     fn finds_readable(&self, connection: &Connection, path: &str) -> bool {
         self.reader.node(path).is_some() && self.may_read(connection, path)
     }
@@ -328,7 +326,7 @@ impl LocalReads<'_> {
     /// Fails a request that would set a watch beyond `maxSessionWatches`.
     #[cold]
     pub(crate) fn refuse_watch(&mut self, connection: &mut Connection, xid: Xid) {
-        let code = self.watches.refuse(self.context, connection);
+        let code = self.watches.report_refusal(self.context, connection);
         let code = keeper::code_for(connection, code);
         self.reply_code(connection, xid, code);
     }

@@ -50,7 +50,7 @@ impl Core {
         {
             self.enqueue(&mut connection, Xid(0), 0, 0, WaitsFor::Resumption { is_input_over: false });
             self.liveness.touch(&mut connection, now_ms);
-            self.scheduler.rearmed.push(id);
+            self.scheduler.ready_for_input.push(id);
             let outcome = self.consume_buffered(&mut connection);
             self.park(&mut connection, outcome);
         }
@@ -69,7 +69,7 @@ impl Core {
         }
         let now_ns = self.context.clock.now_ns();
         if let Some(resumed) = self.connections.get(id).and_then(|connection| connection.resumed.as_mut()) {
-            resumed.passed_until_ns = now_ns + PASSING_NS;
+            resumed.pings_pass_until_ns = now_ns + PASSING_NS;
         }
         let is_resuming = |connection: &Connection| {
             connection.phase() == Phase::Serving && connection.outstanding.is_resuming()
@@ -96,7 +96,7 @@ impl Core {
         let (resumed, head) = connection.resumed.as_ref().zip(connection.outstanding.head())?;
         let waited_ms = self.context.clock.now_ns().saturating_sub(head.read_at_ns) / 1_000_000;
         let is_slow = waited_ms >= SLOW_MS.min(u64::from(connection.timeout_ms.unsigned_abs()) / 8);
-        let may_pass = is_slow && head.read_at_ns <= resumed.passed_until_ns;
+        let may_pass = is_slow && head.read_at_ns <= resumed.pings_pass_until_ns;
         may_pass.then(|| resumed.seen.max(connection.stats.last_zxid))
     }
 
@@ -145,7 +145,8 @@ impl Core {
     pub(crate) fn postpone_hang_up(&mut self, id: ConnectionId) -> bool {
         let Some(mut connection) = self.connections.borrow(id) else { return false };
         let has_request = matches!(frame::cut(&connection.input, usize::MAX), Ok(Some(_)));
-        let is_postponed = has_request && !connection.hold.is_waiting() && connection.outstanding.end_input();
+        let is_postponed =
+            has_request && !connection.hold.is_waiting() && connection.outstanding.note_end_of_input();
         if is_postponed {
             self.park(&mut connection, Err(Wait::Resumption));
         }

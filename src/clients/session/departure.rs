@@ -14,11 +14,11 @@ use zkfast_wire::SessionId;
 
 /// Records why and when the connection ended, unless its client closed the session or the server stops. Call
 /// before the pipeline learns that the connection is gone.
-pub(crate) fn note(context: &CoreContext, connection: &Connection) {
+pub(crate) fn record(context: &CoreContext, connection: &Connection) {
     let Some(reason) = connection.end_reason() else { return };
     let is_any_of = |reasons: &[Disconnect<'_>]| reasons.iter().any(|one| one.name() == reason);
     if connection.session == SessionId(0)
-        || connection.outstanding.ends_session()
+        || connection.outstanding.ends_with_close_session()
         || is_any_of(&[Disconnect::CloseSession, Disconnect::Shutdown])
     {
         return;

@@ -128,7 +128,7 @@ impl SessionOpener<'_> {
             return self.uplink.send(Submission::OpenSession { connection: connection.id, timeout_ms });
         }
         self.context.counters.session_renewals.increment();
-        connection.resumed = Some(Box::new(Resumed { seen, passed_until_ns: u64::MAX }));
+        connection.resumed = Some(Box::new(Resumed { seen, pings_pass_until_ns: u64::MAX }));
         let Ok(password) = <[u8; PASSWORD_BYTES]>::try_from(request.password) else {
             return self.refuse_session(connection);
         };
@@ -158,7 +158,7 @@ impl SessionOpener<'_> {
         }
         let now_ms = self.context.clock.now_ms();
         let session_ms = u64::from(timeout_ms.unsigned_abs());
-        let is_overdue = locked(&self.context.shared.ahead).refuse(session, seen, session_ms, now_ms);
+        let is_overdue = locked(&self.context.shared.ahead).record(session, seen, session_ms, now_ms);
         // A valid lease is newer than the first refusal, so a server that merely lagged has caught up by now.
         is_overdue && !self.context.lease().is_over(now_ms, timeout_ms)
     }
@@ -173,7 +173,6 @@ impl SessionOpener<'_> {
         self.context.finish(connection, Disconnect::UnknownSession);
     }
 
-    /// Handles the pipeline's refusal to resume a session.
     pub(crate) fn refuse_resume(&mut self, id: ConnectionId) {
         let Some(mut connection) = self.connections.borrow(id) else { return };
         self.refuse_session(&mut connection);

@@ -12,7 +12,7 @@ use zkfast_wire::Xid;
 /// The most tokens that wait for one thread: less than a second of its work, and at most 64 MiB.
 const WAITING_MAX: usize = 1024;
 
-/// The result of verifying a token.
+/// The result of verifying a token, which may be a refusal.
 pub(crate) struct VerifiedToken {
     pub(crate) connection: ConnectionId,
     pub(crate) xid: Xid,

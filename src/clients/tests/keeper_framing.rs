@@ -30,7 +30,7 @@ fn exchange(story: &mut Story, id: ConnectionId, mut input: &[u8], most: usize) 
         }
         story.commit();
         story.core.take_dirty(&mut Vec::new());
-        let is_idle = !story.core.has_held() && story.core.load.requests() == 0;
+        let is_idle = !story.core.has_retries_due() && story.core.load.requests() == 0;
         if story.take_piece(id, most, &mut output) == 0 && input.is_empty() && is_idle {
             return output;
         }

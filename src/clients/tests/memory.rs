@@ -78,7 +78,7 @@ fn restored_watches_that_do_not_fit_close_only_their_own_connection() {
     paths(returning, 4).for_each(|path| _ = restore(&mut story, returning, &path));
     assert_eq!(restore(&mut story, modest, "/lock")[0].reply(), (1, ErrorCode::OK));
     assert_eq!(story.review_after(0), []);
-    assert!(!story.core.context.memory.is_crowded(), "watches keep no client from connecting");
+    assert!(!story.core.context.memory.lacks_connection_room(), "watches keep no client from connecting");
     assert_eq!([holder, returning].map(|id| story.phase(id)), [Phase::Serving, Phase::Dead]);
 }
 
@@ -225,7 +225,7 @@ fn other_core(story: &Story) -> MemoryAccount {
 #[test]
 fn very_large_holder_does_not_wait_for_another_core() {
     let mut story = full_server();
-    other_core(&story).set_largest(Holding::Watches, usize::MAX);
+    other_core(&story).set_largest_holder(Holding::Watches, usize::MAX);
     watcher(&mut story, 22);
     assert_eq!(story.review_after(0), []);
     let leaker = watcher(&mut story, 23);

@@ -58,7 +58,7 @@ fn window_of_writes_applies_while_several_clients_write() {
     let later_ns = story.core.context.clock.now_ns() + SHARED_NS;
     let requests = in_flight(&mut story, bulk);
     assert!(story.core.load.fairness.allows(requests, 0, later_ns, 1), "the window ends");
-    while story.core.load.requests() > 0 || story.core.has_held() {
+    while story.core.load.requests() > 0 || story.core.has_retries_due() {
         story.commit();
     }
     assert_eq!([bulk, second].map(|id| story.got(id).len()), [10_000, 2000]);

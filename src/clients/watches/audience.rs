@@ -108,7 +108,6 @@ impl EventAudience {
         self.status(slot).stays_behind = true;
     }
 
-    /// Resets the status of a slot for a new connection.
     pub(crate) fn reset(&mut self, slot: u32) {
         if let Some(status) = self.statuses.get_mut(slot as usize) {
             *status = BacklogStatus::default();

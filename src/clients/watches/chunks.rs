@@ -9,7 +9,6 @@ use std::{
     ops::{Index, IndexMut},
 };
 
-/// The number of entries in a chunk.
 const CHUNK_LENGTH: usize = 1024;
 
 /// The array. Its indices have 32 bits, so it holds fewer than 2^32 - 1 entries.
@@ -48,7 +47,6 @@ impl<T> Chunks<T> {
         self.len += 1;
     }
 
-    /// Removes the last entry.
     pub(crate) fn pop(&mut self) {
         self.len -= 1;
         self.chunks[self.len / CHUNK_LENGTH].pop();

@@ -58,11 +58,11 @@ impl EventFanout<'_> {
         {
             count += 1;
             let (own, parent) = events_of(change);
-            self.watches.note(&change.path, own);
+            self.watches.note_triggered(&change.path, own);
             if parent != last_parent
                 && let Some(parent) = parent
             {
-                self.watches.note(parent, EventKind::NodeChildrenChanged);
+                self.watches.note_triggered(parent, EventKind::NodeChildrenChanged);
             }
             last_parent = parent;
         }
@@ -78,6 +78,7 @@ impl EventFanout<'_> {
             && kind != EventKind::NodeChildrenChanged
             && self.watches.table().find_path(path).is_none();
         let parent = is_plain_child.then(|| parent_of(path)).flatten();
+        // Unless the event is a sibling of the run's last one, its watchers must be found.
         if parent.is_none() || parent != scope.parent {
             if !self.watches.fire(self.reader, path, kind, self.recipients) {
                 return;
@@ -104,7 +105,7 @@ impl EventFanout<'_> {
                     self.replies.write_events(connection, events, &run.watchers, &mut shared);
                     // The backlog schedules its own flushes.
                     if matches!(self.recipients, Recipients::Current) {
-                        self.replies.mark_notified(connection);
+                        self.replies.mark_dirty_lazily(connection);
                     }
                     receivers += 1;
                 }

@@ -33,7 +33,6 @@ const WATCH_BYTES: usize = 32;
 /// The same for a path, without its text.
 const PATH_BYTES: usize = 48;
 
-/// The memory of a path of this length.
 const fn path_bytes(length: usize) -> usize {
     PATH_BYTES + length
 }
@@ -62,8 +61,8 @@ struct Watch {
 struct WatchFlags(u8);
 
 impl WatchFlags {
-    /// The bit that marks a watch as listed in `by_pair`. A watch without it has been alone on its
-    /// path since it was created, so it is the first in the path's list.
+    /// The bit that marks a watch as listed in `by_pair`. A watch without it has been alone on its path since
+    /// it was created, so it is the first in the path's list.
     const INDEXED: u8 = 1 << 7;
     const NEW: Self = Self(0);
 
@@ -84,7 +83,6 @@ impl WatchFlags {
     }
 }
 
-/// How many recursive watches there are on a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum RecursiveCount {
     None,
@@ -99,12 +97,12 @@ struct Watcher {
     first: u32,
     count: u32,
     /// The number of the last event that the connection was notified of.
-    notified_at: u32,
+    last_event: u32,
     /// The memory of its watches, as if no other connection watched their paths.
     bytes: usize,
 }
 
-const NO_WATCHER: Watcher = Watcher { first: NONE, count: 0, notified_at: 0, bytes: 0 };
+const NO_WATCHER: Watcher = Watcher { first: NONE, count: 0, last_event: 0, bytes: 0 };
 
 /// The watches of one client core.
 #[derive(Debug, Default)]
@@ -119,8 +117,7 @@ pub struct WatchTable {
     /// By path index: how many recursive watches the path has.
     recursive: Chunks<RecursiveCount>,
     free_paths: Vacancies,
-    /// The number of paths that are watched recursively.
-    recursive_paths: usize,
+    recursive_path_count: usize,
     /// The number of recursive watches of each path that has several.
     recursive_counts: HashMap<u32, u32>,
     /// By connection slot.
@@ -128,8 +125,7 @@ pub struct WatchTable {
     /// The hash indices: from a path to its index, and from a pair to its record.
     by_path: ShardedTable<u32>,
     by_pair: ShardedTable<u32>,
-    /// The number of watches as Apache counts them.
-    total: usize,
+    apache_count: usize,
     /// The memory of all records and paths.
     bytes: usize,
     hasher: PrefixHasher<DefaultHashBuilder>,
@@ -151,7 +147,7 @@ impl WatchTable {
             self.add_recursive(path_index, interests);
         }
         let after = before.or(modes);
-        self.total += after.tables() - before.tables();
+        self.apache_count += after.apache_tables() - before.apache_tables();
         self.flags[watch_index].set_modes(after);
     }
 
@@ -235,7 +231,7 @@ impl WatchTable {
     }
 
     fn reaches_ancestors(&self, kind: EventKind) -> bool {
-        self.recursive_paths > 0 && kind != EventKind::NodeChildrenChanged
+        self.recursive_path_count > 0 && kind != EventKind::NodeChildrenChanged
     }
 
     /// The index of a path that has recursive watches.
@@ -277,8 +273,8 @@ impl WatchTable {
             let modes = self.flags[index].modes();
             if modes.any(triggered) && includes(self, slot) {
                 let watcher = &mut self.watchers[slot as usize];
-                if watcher.notified_at != self.event {
-                    watcher.notified_at = self.event;
+                if watcher.last_event != self.event {
+                    watcher.last_event = self.event;
                     notified.push(slot);
                 }
                 if modes.any(consumed) {
@@ -292,8 +288,8 @@ impl WatchTable {
     fn begin_event(&mut self) {
         self.event = self.event.wrapping_add(1);
         if self.event == 0 {
-            // The counter has wrapped, so old values of `notified_at` must not match again.
-            self.watchers.iter_mut().for_each(|watcher| watcher.notified_at = 0);
+            // The counter has wrapped, so old values of `last_event` must not match again.
+            self.watchers.iter_mut().for_each(|watcher| watcher.last_event = 0);
             self.event = 1;
         }
     }
@@ -305,8 +301,8 @@ impl WatchTable {
 
     /// `watch_count` of mntr: the pairs that Apache's table of data watches and its table of child watches would hold
     /// together. A pair with a data and a child watch counts twice, one with a persistent watch too.
-    pub(crate) const fn total(&self) -> usize {
-        self.total
+    pub(crate) const fn apache_count(&self) -> usize {
+        self.apache_count
     }
 
     /// Whether there are no watches.
@@ -319,7 +315,6 @@ impl WatchTable {
         self.watchers.get(slot as usize).map_or(0, |watcher| watcher.count as usize)
     }
 
-    /// The memory of the watches, bytes.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -494,7 +489,7 @@ impl WatchTable {
         let before = self.flags[index].modes();
         let left = before.without(modes);
         self.flags[index].set_modes(left);
-        self.total -= before.tables() - left.tables();
+        self.apache_count -= before.apache_tables() - left.apache_tables();
         let path = self.watches[index].path;
         if before.any(Modes::RECURSIVE) && modes.any(Modes::RECURSIVE) {
             self.remove_recursive(path, interests);
@@ -508,13 +503,12 @@ impl WatchTable {
         }
     }
 
-    /// Counts one more recursive watch on a path.
     fn add_recursive(&mut self, path: u32, interests: &mut impl Interests) {
         match self.recursive[path] {
             RecursiveCount::None => {
                 interests.watch(&self.paths[path], true);
                 self.recursive[path] = RecursiveCount::One;
-                self.recursive_paths += 1;
+                self.recursive_path_count += 1;
             }
             RecursiveCount::One => {
                 self.recursive_counts.insert(path, 2);
@@ -524,13 +518,12 @@ impl WatchTable {
         }
     }
 
-    /// Reverses [`Self::add_recursive`].
     fn remove_recursive(&mut self, path: u32, interests: &mut impl Interests) {
         match self.recursive[path] {
             RecursiveCount::None => unreachable!("each recursive watch is counted"),
             RecursiveCount::One => {
                 self.recursive[path] = RecursiveCount::None;
-                self.recursive_paths -= 1;
+                self.recursive_path_count -= 1;
                 interests.unwatch(&self.paths[path], true);
             }
             RecursiveCount::Several => {
@@ -544,7 +537,6 @@ impl WatchTable {
         }
     }
 
-    /// Number of recursive watches on a path that has several.
     fn recursive_count(&mut self, path: u32) -> &mut u32 {
         self.recursive_counts.get_mut(&path).expect("several are counted")
     }

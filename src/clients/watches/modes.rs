@@ -41,7 +41,7 @@ impl Modes {
 
     /// The number of Apache's two tables that would list a watch with these modes. A recursive watch is only
     /// in the table of data watches, as in Apache 3.9. In 3.8 it was in both.
-    pub(super) const fn tables(self) -> usize {
+    pub(super) const fn apache_tables(self) -> usize {
         self.any(Self::DATA_TABLE) as usize + self.any(Self::CHILD_TABLE) as usize
     }
 

@@ -56,13 +56,12 @@ pub(crate) struct WatchRegistry {
     core: u32,
     counters: Arc<CoreCounters>,
     table: WatchTable,
-    /// The memory of the table, bytes.
     bytes: usize,
     /// The value of `bytes` at the last [`Self::take_freed_bytes`].
-    earlier_bytes: usize,
+    bytes_at_last_take: usize,
     /// `maxSessionWatches`.
     per_session: usize,
-    refusals: LogThrottle,
+    refusal_warnings: LogThrottle,
     /// The slots of the connections that watch for the last event.
     watchers: Vec<u32>,
     run: EventRun,
@@ -84,9 +83,9 @@ impl WatchRegistry {
             counters,
             table: WatchTable::default(),
             bytes: 0,
-            earlier_bytes: 0,
+            bytes_at_last_take: 0,
             per_session: per_session.map_or(usize::MAX, |most| most.get() as usize),
-            refusals: LogThrottle::default(),
+            refusal_warnings: LogThrottle::default(),
             watchers: Vec::new(),
             run: EventRun::default(),
             audience: EventAudience::default(),
@@ -108,19 +107,20 @@ impl WatchRegistry {
 
     pub(crate) fn add(&mut self, reader: &Reader, id: ConnectionId, path: &str, modes: Modes) {
         self.table.add(id.slot, path, modes, &mut TreeInterests { reader, core: self.core });
-        self.publish_count();
+        self.update_totals();
     }
 
-    /// Whether `maxSessionWatches` allows the connection to watch `path`. If not, call [`Self::refuse`] instead of [`Self::add`].
+    /// Whether `maxSessionWatches` allows the connection to watch `path`. If not, call
+    /// [`Self::report_refusal`] instead of [`Self::add`].
     #[inline]
     pub(crate) fn allows(&self, id: ConnectionId, path: &str) -> bool {
         self.table.count_of(id.slot) < self.per_session || self.table.contains(id.slot, path, Modes::ALL)
     }
 
     /// Counts and logs a watch that is not allowed. Returns the code for the reply.
-    pub(crate) fn refuse(&mut self, context: &CoreContext, connection: &Connection) -> ErrorCode {
+    pub(crate) fn report_refusal(&mut self, context: &CoreContext, connection: &Connection) -> ErrorCode {
         let client = self.counters.limited.add(Limited::WatchRefused, &connection.identities, 1);
-        if self.refusals.allow(context.clock.now_ms()).is_some() {
+        if self.refusal_warnings.allow(context.clock.now_ms()).is_some() {
             log::warn!(
                 "Refusing new watches of {}, client {client}: it watches {} paths, and maxSessionWatches allows no more. Such \
                  requests fail with QuotaExceeded; its present watches stay. Check that client for a leak, or raise maxSessionWatches.",
@@ -141,7 +141,7 @@ impl WatchRegistry {
 
     /// By how much the table has shrunk since the last call.
     pub(crate) fn take_freed_bytes(&mut self) -> usize {
-        std::mem::replace(&mut self.earlier_bytes, self.bytes).saturating_sub(self.bytes)
+        std::mem::replace(&mut self.bytes_at_last_take, self.bytes).saturating_sub(self.bytes)
     }
 
     pub(crate) fn work_left(&self) -> usize {
@@ -169,7 +169,7 @@ impl WatchRegistry {
     }
 
     /// Records the watched paths that an event in the backlog triggers.
-    pub(crate) fn note(&mut self, path: &str, kind: EventKind) {
+    pub(crate) fn note_triggered(&mut self, path: &str, kind: EventKind) {
         self.work += 1;
         self.table.find_triggered(path, kind, |index, modes| self.audience.add_triggered(index, modes));
     }
@@ -184,7 +184,7 @@ impl WatchRegistry {
     /// Returns whether there was such a watch.
     pub(crate) fn remove(&mut self, reader: &Reader, id: ConnectionId, path: &str, modes: Modes) -> bool {
         let had = self.table.remove(id.slot, path, modes, &mut TreeInterests { reader, core: self.core });
-        self.publish_count();
+        self.update_totals();
         had
     }
 
@@ -192,7 +192,7 @@ impl WatchRegistry {
     pub(crate) fn remove_connection(&mut self, reader: &Reader, id: ConnectionId) -> bool {
         self.work +=
             self.table.remove_some(id.slot, self.work_left(), &mut TreeInterests { reader, core: self.core });
-        self.publish_count();
+        self.update_totals();
         self.table.count_of(id.slot) == 0
     }
 
@@ -228,13 +228,13 @@ impl WatchRegistry {
             let work = self.table.shrink(|source, target| self.audience.move_path(source, target));
             (left, self.is_shrinking) = (left.saturating_sub(work), work > 0);
         }
-        self.publish_count();
+        self.update_totals();
     }
 
     /// Removes all watches at once. Their interests end with the core's reader, which is replaced before the next watch is set.
     pub(crate) fn clear(&mut self) {
         self.table = WatchTable::default();
-        self.publish_count();
+        self.update_totals();
     }
 
     /// Lists one turn's worth of watches for the `wch*` commands (W25), from the front of the path indices
@@ -354,13 +354,13 @@ impl WatchRegistry {
             self.run.watchers.clear();
             self.run.encoded.clear();
             self.run.counts = [0; 4];
-            self.publish_count();
+            self.update_totals();
         }
     }
 
-    fn publish_count(&mut self) {
+    fn update_totals(&mut self) {
         self.bytes = self.table.bytes() + self.table.vacant_bytes();
-        self.counters.watches.set(self.table.total() as u64);
+        self.counters.watches.set(self.table.apache_count() as u64);
     }
 }
 

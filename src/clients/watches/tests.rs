@@ -174,7 +174,7 @@ fn table_matches_naive_model() {
         naive.retain(|_, bits| *bits != 0);
         assert_eq!(table.len(), naive.len());
         let tables = |bits: &u8| usize::from(bits & 13 != 0) + usize::from(bits & 6 != 0);
-        assert_eq!(table.total(), naive.values().map(tables).sum::<usize>());
+        assert_eq!(table.apache_count(), naive.values().map(tables).sum::<usize>());
     }
     let watched: BTreeSet<_> = naive.keys().map(|(path, _)| (path.clone(), false)).collect();
     let recursive =
@@ -182,5 +182,5 @@ fn table_matches_naive_model() {
     assert_eq!(noted.0, watched.into_iter().chain(recursive).collect());
     // Nothing is left of recursive_counts that broke up.
     (0..5).for_each(|slot| _ = table.remove_some(slot, usize::MAX, &mut noted));
-    assert!(noted.0.is_empty() && table.recursive_counts.is_empty() && table.recursive_paths == 0);
+    assert!(noted.0.is_empty() && table.recursive_counts.is_empty() && table.recursive_path_count == 0);
 }

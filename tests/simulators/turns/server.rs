@@ -518,7 +518,7 @@ impl Server {
         }
         core.end_turn();
         // Each connection is asked whether it wants input.
-        core.take_rearmed(&mut self.ids);
+        core.take_ready_for_input(&mut self.ids);
         self.ids.clear();
         let mut goes_on = core.take_dirty(&mut self.ids) || !may_idle;
         for id in self.ids.drain(..) {
@@ -528,7 +528,7 @@ impl Server {
             let sent = send(id, unsent, is_over);
             if sent > 0 {
                 core.sent(id, sent);
-                goes_on |= core.has_held();
+                goes_on |= core.has_retries_due();
             }
             if sent < wanted {
                 core.mark_dirty(id);

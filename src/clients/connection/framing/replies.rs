@@ -35,7 +35,6 @@ impl ReplyEncoder {
         self.piece.capacity()
     }
 
-    /// The bytes to send.
     pub(crate) fn unsent(&self) -> &[u8] {
         &self.piece[self.sent_bytes..]
     }

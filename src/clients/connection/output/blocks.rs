@@ -3,7 +3,6 @@
 //! A large value, a long list or a burst of events is stored once, and each recipient holds a [`BlockSegment`]. A block is freed
 //! when its last segment is sent.
 
-/// Bytes of a block of events.
 const EVENT_BLOCK_BYTES: usize = 64 << 10;
 
 /// The number of blocks to which events are appended at a time. Each set of watchers always uses the same
@@ -13,7 +12,6 @@ const OPEN_BLOCKS: usize = 8;
 /// Memory that a segment takes in a queue that grows by doubling.
 const SEGMENT_BYTES: usize = 2 * size_of::<BlockSegment>();
 
-/// The index of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct BlockId(u32);
 
@@ -60,7 +58,6 @@ struct Block {
     is_pending: bool,
 }
 
-/// The blocks of one client core.
 #[derive(Debug, Default)]
 pub(crate) struct Blocks {
     blocks: Vec<Block>,
@@ -74,11 +71,11 @@ pub(crate) struct Blocks {
 impl Blocks {
     /// Stores `bytes` as a block. The caller retains or caches it.
     pub(crate) fn insert(&mut self, bytes: Vec<u8>) -> BlockSegment {
-        self.insert_as(bytes.capacity(), bytes)
+        self.insert_charged(bytes.capacity(), bytes)
     }
 
     /// As [`Self::insert`], for a block that is charged `size` bytes.
-    pub(crate) fn insert_as(&mut self, size: usize, bytes: Vec<u8>) -> BlockSegment {
+    pub(crate) fn insert_charged(&mut self, size: usize, bytes: Vec<u8>) -> BlockSegment {
         let end = u32::try_from(bytes.len()).expect("a frame is shorter than 2 GiB");
         let block = Block { size, bytes, ..Block::default() };
         let id = self.free.pop().unwrap_or(BlockId(self.blocks.len() as u32));
@@ -92,7 +89,7 @@ impl Blocks {
     /// A block for a list of about `bytes` that is not built yet. Its segment is a placeholder, and must
     /// follow a pending header.
     pub(crate) fn reserve_list(&mut self, bytes: usize) -> BlockSegment {
-        BlockSegment { end: bytes as u32, ..self.insert_as(bytes, Vec::new()) }
+        BlockSegment { end: bytes as u32, ..self.insert_charged(bytes, Vec::new()) }
     }
 
     /// A pending block that only keeps a position in an output, and is charged `bytes`.
@@ -149,7 +146,7 @@ impl Blocks {
     }
 
     /// The memory that is attributed to one user of a block. Unread events count in full, because their number has no bound.
-    pub(crate) fn part_bytes(&self, segment: BlockSegment) -> usize {
+    pub(crate) fn share_of(&self, segment: BlockSegment) -> usize {
         let block = &self.blocks[segment.block.0 as usize];
         SEGMENT_BYTES + (block.size / block.users).max(if block.has_events { segment.len() } else { 0 })
     }
@@ -188,7 +185,6 @@ impl Blocks {
         }
     }
 
-    /// Bytes of the blocks that were freed since the last call.
     pub(crate) fn take_freed_bytes(&mut self) -> usize {
         std::mem::take(&mut self.freed_bytes)
     }

@@ -38,6 +38,7 @@ impl BlockCache {
     pub(crate) fn insert(&mut self, key: CacheKey<'_>, segment: BlockSegment, blocks: &mut Blocks) {
         let (path, version) = key;
         let older = self.entries.iter().position(|entry| *entry.path == *path);
+        // Without an older version, a full cache drops its oldest entry.
         if let Some(index) = older.or((self.entries.len() == limits::LISTS_MAX).then_some(0)) {
             self.remove(index, blocks);
         }

@@ -118,11 +118,10 @@ impl Build {
 /// A connection that waits for a list, and the block with its reply's header, whose length is not known yet.
 pub(crate) type Waiter = (ConnectionId, BlockId);
 
-fn key<'a>(node: &NodeRef<'a>) -> CacheKey<'a> {
+fn cache_key<'a>(node: &NodeRef<'a>) -> CacheKey<'a> {
     (node.path(), [node.persisted().czxid, node.persisted().pzxid])
 }
 
-/// The lists of one core.
 #[derive(Debug, Default)]
 pub(crate) struct Lists {
     pub(crate) cache: BlockCache,
@@ -131,9 +130,8 @@ pub(crate) struct Lists {
 }
 
 impl Lists {
-    /// The encoded names of the children of `node`, if they are cached.
-    pub(crate) fn find(&self, node: &NodeRef<'_>) -> Option<BlockSegment> {
-        self.cache.find(key(node))
+    pub(crate) fn find_cached(&self, node: &NodeRef<'_>) -> Option<BlockSegment> {
+        self.cache.find(cache_key(node))
     }
 
     /// Encodes a list or starts to, and caches it. The segment is a placeholder until the list is complete.
@@ -154,20 +152,20 @@ impl Lists {
             jute::put_count(&mut bytes, child_count(node));
             self.begin_build(node, view, (bytes, estimate), None, blocks)
         };
-        self.cache.insert(key(node), names, blocks);
+        self.cache.insert(cache_key(node), names, blocks);
         names
     }
 
-    /// Starts to count the descendants of `node`, beginning with the number `first`. Returns a placeholder,
+    /// Starts to count the descendants of `node`, beginning with `initial_count`. Returns a placeholder,
     /// as [`Self::encode`] does.
     pub(crate) fn begin_count(
         &mut self,
         node: &NodeRef<'_>,
         view: Zxid,
-        first: i32,
+        initial_count: i32,
         blocks: &mut Blocks,
     ) -> BlockSegment {
-        self.begin_build(node, view, (Vec::new(), size_of::<i32>()), Some(first), blocks)
+        self.begin_build(node, view, (Vec::new(), size_of::<i32>()), Some(initial_count), blocks)
     }
 
     fn begin_build(
@@ -270,11 +268,11 @@ mod tests {
             // The first call builds the list, and the second finds it.
             for time in 0..2 {
                 let names = lists
-                    .find(&node)
+                    .find_cached(&node)
                     .unwrap_or_else(|| lists.encode(&node, Zxid(self.zxid), 0, &mut self.blocks));
                 assert_eq!(self.blocks.bytes(names), expected, "{path}, time {time}");
             }
-            assert!(lists.find(&node).is_some());
+            assert!(lists.find_cached(&node).is_some());
         }
     }
 
@@ -305,7 +303,10 @@ mod tests {
             }
             world.check(&mut lists, &path);
         }
-        assert!(lists.find(&world.tree.node("/long").unwrap()).is_none(), "the oldest one was evicted");
+        assert!(
+            lists.find_cached(&world.tree.node("/long").unwrap()).is_none(),
+            "the oldest one was evicted"
+        );
         world.check(&mut lists, "/long");
     }
 }

@@ -10,7 +10,6 @@ use std::{collections::VecDeque, io::IoSlice};
 /// Spare buffers of one core: one for each connection that a turn may answer.
 const SPARES_MAX: usize = 256;
 
-/// The unsent output of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct OutBuffer {
     queue: Option<Box<SegmentQueue>>,
@@ -24,8 +23,7 @@ pub(crate) struct OutBuffer {
     reply_bytes: usize,
     /// Whether the connection is in the core's list of connections to flush.
     pub(crate) is_dirty: bool,
-    /// Whether a watch event is among the unsent bytes.
-    pub(crate) has_event: bool,
+    pub(crate) has_unsent_event: bool,
 }
 
 /// The output that has moved into blocks.
@@ -70,8 +68,7 @@ impl OutBuffer {
         }
     }
 
-    /// Moves the tail into a block if it has grown large.
-    pub(crate) fn move_large_tail(&mut self, blocks: &mut Blocks) {
+    pub(crate) fn move_large_tail_to_block(&mut self, blocks: &mut Blocks) {
         if self.tail.capacity() > bounds::large_message_bytes() {
             self.move_tail_to_block(blocks);
         }
@@ -97,7 +94,6 @@ impl OutBuffer {
         }
     }
 
-    /// The block that the next send begins with.
     pub(crate) fn first_block(&self) -> Option<BlockId> {
         self.queue.as_ref().map(|queue| queue.segments[0].block)
     }
@@ -141,15 +137,15 @@ impl OutBuffer {
         }
     }
 
-    /// The bytes for the next send: all that are ready, or [`bounds::gather_bytes`] at least. Short segments
-    /// are copied together into `scratch`.
+    /// The bytes for the next send: all that are ready, or [`bounds::half_send_bytes`] at least. Short
+    /// segments are copied together into `scratch`.
     pub(crate) fn front<'a>(&'a self, blocks: &'a Blocks, scratch: &'a mut Vec<u8>) -> &'a [u8] {
         let Some(queue) = &self.queue else { return &self.tail };
         if blocks.is_pending(queue.segments[0].block) {
             return &[];
         }
         let first = blocks.bytes(queue.segments[0]);
-        if first.len() >= bounds::gather_bytes().min(self.len()) {
+        if first.len() >= bounds::half_send_bytes().min(self.len()) {
             return &first[..first.len().min(bounds::send_bytes())];
         }
         scratch.clear();
@@ -197,7 +193,7 @@ impl OutBuffer {
         if self.queue.is_some() || count != self.tail.len() {
             return self.advance_segments(count, blocks);
         }
-        (self.has_event, self.replies_end, self.reply_bytes) = (false, 0, 0);
+        (self.has_unsent_event, self.replies_end, self.reply_bytes) = (false, 0, 0);
         let mut buffer = std::mem::take(&mut self.tail);
         if spare.len() < SPARES_MAX && (1..=bounds::large_message_bytes()).contains(&buffer.capacity()) {
             buffer.clear();
@@ -219,18 +215,17 @@ impl OutBuffer {
         }
         match queue.segments.front_mut() {
             Some(segment) => segment.advance(count),
-            None => (self.queue, self.has_event) = (None, false),
+            None => (self.queue, self.has_unsent_event) = (None, false),
         }
     }
 
-    /// Drops all unsent output.
     pub(crate) fn discard(&mut self, blocks: &mut Blocks) {
         self.advance_segments(self.len(), blocks);
     }
 
     /// This connection's share of the memory of its blocks, in bytes.
     pub(crate) fn held_bytes(&self, blocks: &Blocks) -> usize {
-        self.queue.iter().flat_map(|queue| &queue.segments).map(|segment| blocks.part_bytes(*segment)).sum()
+        self.queue.iter().flat_map(|queue| &queue.segments).map(|segment| blocks.share_of(*segment)).sum()
     }
 }
 
@@ -253,7 +248,7 @@ mod tests {
                 0 => {
                     buffer.take_spare(&mut spare);
                     buffer.tail.extend_from_slice(bytes);
-                    buffer.move_large_tail(&mut blocks);
+                    buffer.move_large_tail_to_block(&mut blocks);
                     expected.extend_from_slice(bytes);
                 }
                 1 => {
@@ -266,7 +261,7 @@ mod tests {
                 _ => {
                     let front = buffer.front(&blocks, &mut scratch);
                     assert!(
-                        front.len() >= bounds::gather_bytes().min(expected.len())
+                        front.len() >= bounds::half_send_bytes().min(expected.len())
                             && expected.starts_with(front)
                     );
                     let mut slices = [IoSlice::new(&[]); 4];

@@ -23,7 +23,6 @@ use zkfast_wire::{
     system_write,
 };
 
-/// A write in flight.
 #[derive(Debug)]
 struct PendingWrite {
     xid: Xid,
@@ -56,7 +55,7 @@ impl AuditNotes {
     }
 
     /// Prepares the audit events of a write that is being submitted to the pipeline.
-    pub(crate) fn note(&mut self, connection: &Connection, xid: Xid, op: OpCode, body: &[u8]) {
+    pub(crate) fn submitted(&mut self, connection: &Connection, xid: Xid, op: OpCode, body: &[u8]) {
         let keeper = (op == OpCode::KEEPER).then(|| KeeperRequest::decode(body).ok()).flatten();
         let request_op = match &keeper {
             Some(KeeperRequest::Alone(only)) => only.request.op(),

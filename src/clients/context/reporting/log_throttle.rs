@@ -3,7 +3,6 @@
 //! The logger itself already summarizes repeated lines. Use this only where formatting each line would slow
 //! an overloaded server, or fill the logger's queue.
 
-/// The state of one kind of line.
 #[derive(Debug, Default)]
 pub(crate) struct LogThrottle {
     /// When the last line was logged, or 0.

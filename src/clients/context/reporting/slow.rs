@@ -13,7 +13,6 @@ use crate::{
 };
 use zkfast_wire::{Decoder, OpCode, Zxid};
 
-/// Characters of a path that a line shows.
 const PATH_CHARS_MAX: usize = 256;
 
 /// Where each of the [`STAGES`] ends; the last one ends with the answer.
@@ -60,7 +59,6 @@ pub(crate) fn log_write(
     log_slow(context, throttle, connection, op, &path.unwrap_or_default(), latency_ns, &explanation);
 }
 
-/// Logs a slow read.
 #[cold]
 pub(crate) fn log_read(
     context: &CoreContext,

@@ -47,7 +47,6 @@ const CHECK_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 #[derive(Debug)]
 struct InboxSender {
     inbox: ClientInbox,
-    /// Wakes the core.
     doorbell: Doorbell,
     /// The number of connections that were put into the inbox.
     given: u64,
@@ -63,7 +62,7 @@ impl InboxSender {
 
     /// Updates `taken`. Returns whether the core has taken no connection for [`STALL_MS`].
     fn detect_stall(&mut self, now_ms: u64) -> bool {
-        let waiting = self.inbox.0.waiting.len() as u64;
+        let waiting = self.inbox.0.connections.len() as u64;
         let taken = self.given - waiting;
         if waiting == 0 || taken != self.taken {
             (self.taken, self.taken_since_ms) = (taken, now_ms);
@@ -110,7 +109,6 @@ impl PendingHandshakes {
     }
 }
 
-/// The state of the accept thread.
 #[derive(Debug)]
 pub(crate) struct AcceptThread {
     ports: Vec<ClientPort>,
@@ -119,7 +117,7 @@ pub(crate) struct AcceptThread {
     pending: Option<PendingHandshakes>,
     senders: Vec<InboxSender>,
     acceptor: ClientAcceptor,
-    failures: LogThrottle,
+    tls_warnings: LogThrottle,
 }
 
 impl AcceptThread {
@@ -148,7 +146,7 @@ impl AcceptThread {
         let sender =
             |(inbox, doorbell)| InboxSender { inbox, doorbell, given: 0, taken: 0, taken_since_ms: 0 };
         let senders = inboxes.into_iter().map(sender).collect();
-        Ok(Some(Self { ports, movable, pending, senders, acceptor, failures: LogThrottle::default() }))
+        Ok(Some(Self { ports, movable, pending, senders, acceptor, tls_warnings: LogThrottle::default() }))
     }
 
     /// Accepts connections until the listeners are shut down.
@@ -159,7 +157,7 @@ impl AcceptThread {
         memory::stay_small();
         let clock = self.acceptor.config.clock;
         while self.is_open() {
-            let has_waiting = self.senders.iter().any(|sender| !sender.inbox.0.waiting.is_empty());
+            let has_waiting = self.senders.iter().any(|sender| !sender.inbox.0.connections.is_empty());
             let may_handshake = self.pending.as_ref().is_none_or(|pending| pending.handshakes.has_room());
             let timeout = (has_waiting || !may_handshake).then_some(&CHECK_INTERVAL);
             let ready = match self.wait(timeout, may_handshake) {
@@ -180,7 +178,7 @@ impl AcceptThread {
         if ports::are_open(&self.ports) {
             return true;
         }
-        let Some(moved) = self.movable.open() else { return false };
+        let Some(moved) = self.movable.current_if_open() else { return false };
         self.ports = moved;
         true
     }
@@ -198,7 +196,6 @@ impl AcceptThread {
         Ok(polled.iter().zip(open).filter(is_ready).map(|(_, port)| port.clone()).collect())
     }
 
-    /// Accepts the connections that wait.
     fn accept(&mut self, port: &ClientPort, now_ms: u64) {
         for _ in 0..limits::ACCEPTS_PER_TURN {
             if port.opening.is_some()
@@ -222,7 +219,6 @@ impl AcceptThread {
         }
     }
 
-    /// Distributes the connections whose TLS handshakes have finished.
     fn take_finished_handshakes(&mut self, now_ms: u64) {
         let Some(pending) = &self.pending else { return };
         self.acceptor.counters.tls_handshakes.set(pending.handshakes.count() as u64);
@@ -241,7 +237,7 @@ impl AcceptThread {
                     self.hand_out(Accepted { stream, peer, identities }, now_ms);
                 }
                 Err(error) => {
-                    let line = LogLine::Throttled(self.failures.allow(now_ms));
+                    let line = LogLine::Throttled(self.tls_warnings.allow(now_ms));
                     self.refuse(peer, Disconnect::TlsHandshake { error: &error }, line);
                 }
             }
@@ -254,10 +250,10 @@ impl AcceptThread {
             let core =
                 self.acceptor.shared.assign_core(self.senders.len(), |core| !self.senders[core].is_stalled());
             let sender = &mut self.senders[core];
-            if sender.inbox.0.waiting.is_empty() {
+            if sender.inbox.0.connections.is_empty() {
                 sender.taken_since_ms = now_ms;
             }
-            match sender.inbox.0.waiting.push(accepted) {
+            match sender.inbox.0.connections.push(accepted) {
                 Ok(()) => {
                     sender.given += 1;
                     sender.doorbell.ring();
@@ -295,7 +291,7 @@ impl AcceptThread {
                 // No other core could take them.
                 continue;
             }
-            while let Some(accepted) = self.senders[core].inbox.0.waiting.pop() {
+            while let Some(accepted) = self.senders[core].inbox.0.connections.pop() {
                 self.acceptor.shared.release_core(core);
                 self.hand_out(accepted, now_ms);
             }
@@ -356,7 +352,7 @@ mod tests {
         }
 
         fn waiting(&self) -> Vec<usize> {
-            self.inboxes.iter().map(|inbox| inbox.0.waiting.len()).collect()
+            self.inboxes.iter().map(|inbox| inbox.0.connections.len()).collect()
         }
     }
 
@@ -368,7 +364,7 @@ mod tests {
         assert_eq!(fixture.waiting(), [10; 7]);
         // Two clients of one core leave, so that core gets the next two.
         for _ in 0..2 {
-            let accepted = fixture.inboxes[3].take().expect("one of ten");
+            let accepted = fixture.inboxes[3].take_connection().expect("one of ten");
             fixture.thread.acceptor.shared.remove_connection(accepted.peer.ip());
             fixture.thread.acceptor.shared.release_core(3);
         }
@@ -382,14 +378,14 @@ mod tests {
         let mut fixture = Fixture::new(2);
         fixture.connect(4);
         fixture.thread.reassign_stalled(1);
-        while fixture.inboxes[1].take().is_some() {}
+        while fixture.inboxes[1].take_connection().is_some() {}
         fixture.thread.reassign_stalled(STALL_MS - 1);
         assert_eq!(fixture.waiting(), [2, 0], "it may be busy");
         fixture.thread.reassign_stalled(STALL_MS);
         assert_eq!(fixture.waiting(), [0, 2]);
         fixture.connect(2);
         assert_eq!(fixture.waiting(), [0, 4], "it still does not run");
-        assert!(fixture.inboxes[0].take().is_none());
+        assert!(fixture.inboxes[0].take_connection().is_none());
         fixture.connect(4);
         assert_eq!(fixture.waiting(), [4, 4], "it runs again, and has the fewest");
     }

@@ -25,8 +25,7 @@ impl MovablePorts {
         locked(&self.0).clone()
     }
 
-    /// The ports, unless they were closed.
-    pub(crate) fn open(&self) -> Option<Vec<ClientPort>> {
+    pub(crate) fn current_if_open(&self) -> Option<Vec<ClientPort>> {
         let ports = locked(&self.0);
         are_open(&ports).then(|| ports.clone())
     }

@@ -82,8 +82,8 @@ pub struct ClientCore {
     epoll: OwnedFd,
     /// By slot.
     sockets: Vec<Option<Socket>>,
-    /// The read queue: sockets that may have input, oldest first. Each is listed once.
-    queued: VecDeque<ConnectionId>,
+    /// The sockets that may have input, oldest first. Each is listed once.
+    read_queue: VecDeque<ConnectionId>,
     /// The read buffer for all sockets of this core.
     buffer: Box<[u8]>,
     /// Scratch space for [`Self::end_turn`].
@@ -129,7 +129,7 @@ impl ClientCore {
             listener: None,
             epoll,
             sockets: Vec::new(),
-            queued: VecDeque::new(),
+            read_queue: VecDeque::new(),
             buffer: vec![0; limits::READ_CHUNK_BYTES].into_boxed_slice(),
             ids: Vec::new(),
             lingering: Lingering::default(),
@@ -163,7 +163,6 @@ impl ClientCore {
         self.close_all();
     }
 
-    /// Whether the pipeline has delivered `Stop`.
     pub(crate) fn is_stopping(&self) -> bool {
         self.core.is_stopping()
     }
@@ -181,8 +180,8 @@ impl ClientCore {
         self.core.drain();
         self.read_queued();
         let now_ms = self.core.context.config.clock.now_ms();
-        self.take_new();
-        self.accept_own(now_ms);
+        self.take_from_inbox();
+        self.accept_at_own_listener(now_ms);
         self.core.take_verified_tokens();
         self.core.context.memory.check_tree_growth();
         if now_ms >= self.next_sweep_ms {
@@ -225,15 +224,15 @@ impl ClientCore {
     /// Queues the sockets that are full for sending. Reading them may have stopped for lack of memory.
     fn queue_blocked(&mut self) {
         for socket in self.sockets.iter_mut().flatten().filter(|socket| socket.is_blocked()) {
-            socket.queue_if_readable(&mut self.queued);
+            socket.queue_if_readable(&mut self.read_queue);
         }
     }
 
     /// Reads the queued sockets, a bounded number of times each, for one time slice.
     fn read_queued(&mut self) {
         let mut slice = TimeSlice::default();
-        for _ in 0..self.queued.len() {
-            let Some(id) = self.queued.pop_front() else { return };
+        for _ in 0..self.read_queue.len() {
+            let Some(id) = self.read_queue.pop_front() else { return };
             self.read(id);
             if self.core.context.memory.is_review_due() {
                 self.review_memory(false);
@@ -246,13 +245,13 @@ impl ClientCore {
 
     fn read(&mut self, id: ConnectionId) {
         let Some(socket) = socket(&mut self.sockets, id) else { return };
-        socket.is_queued = false;
+        socket.is_in_read_queue = false;
         for _ in 0..READS_PER_TURN {
             if !socket.has_input() {
                 return;
             }
-            // A waiting connection is queued again when it goes on (`take_rearmed`), or its socket becomes
-            // full.
+            // A waiting connection is queued again when it goes on (`take_ready_for_input`), or its socket
+            // becomes full.
             let may_read =
                 self.core.wants_input(id) || socket.is_blocked() && self.core.takes_early_input(id);
             if !may_read {
@@ -279,29 +278,28 @@ impl ClientCore {
                 }
             }
         }
-        socket.queue_if_readable(&mut self.queued);
+        socket.queue_if_readable(&mut self.read_queue);
     }
 
-    /// Takes new connections and inquiries from the inbox.
-    fn take_new(&mut self) {
+    fn take_from_inbox(&mut self) {
         while let Some(inquiry) = self.inbox.take_inquiry() {
             match inquiry {
                 Inquiry::Rows(gather) => self.core.commands().answer_inquiry(gather),
                 Inquiry::Tree(handle_request) => {
                     self.core.uplink.send(Submission::ReadHandle(handle_request))
                 }
-                Inquiry::Connection(local) => self.take_local(&local),
+                Inquiry::Connection(local) => self.add_local_connection(&local),
             }
         }
         for _ in 0..limits::NEW_CONNECTIONS_PER_TURN {
-            let Some(accepted) = self.inbox.take() else { return };
+            let Some(accepted) = self.inbox.take_connection() else { return };
             self.register(accepted);
         }
         self.has_work_left = true;
     }
 
     /// Adds an in-process connection. Unless it is an operator's, it is closed if it exceeds the connection limits.
-    fn take_local(&mut self, local: &LocalConnection) {
+    fn add_local_connection(&mut self, local: &LocalConnection) {
         let (host, context) = (local.peer.ip().to_canonical(), &self.core.context);
         let refuse =
             |reason: Disconnect<'_>| close::refuse(&context.counters, local.peer, reason, LogLine::Always);
@@ -324,8 +322,7 @@ impl ClientCore {
         self.register(Accepted { stream: Stream::plain(socket), peer: local.peer, identities });
     }
 
-    /// Accepts the connections that wait at this core's own listener.
-    fn accept_own(&mut self, now_ms: u64) {
+    fn accept_at_own_listener(&mut self, now_ms: u64) {
         for _ in 0..limits::OWN_ACCEPTS_PER_TURN {
             match self.listener.as_mut().map_or(AcceptOutcome::Empty, |listener| listener.accept(now_ms)) {
                 AcceptOutcome::New(socket, peer) => {
@@ -360,13 +357,12 @@ impl ClientCore {
         let socket = self.sockets[slot].insert(Socket::new(stream, peer.ip().to_canonical(), id));
         socket.limit_input(self.receive_budget);
         // Epoll does not report data that was read together with the end of a TLS handshake.
-        socket.queue_if_readable(&mut self.queued);
+        socket.queue_if_readable(&mut self.read_queue);
         if let Err(error) = watched {
             self.abort(id, Disconnect::SocketSetup { error: &error });
         }
     }
 
-    /// Flushes the output of this turn.
     fn end_turn(&mut self) {
         self.core.end_turn();
         let mut ids = std::mem::take(&mut self.ids);
@@ -383,7 +379,7 @@ impl ClientCore {
             if is_over {
                 self.core.mark_dirty(id);
             } else if linger::may_linger(&mut self.core.connections, &self.core.load, id) {
-                self.lingering.keep(id, self.core.context.clock.now_ns());
+                self.lingering.delay(id, self.core.context.clock.now_ns());
             } else {
                 self.flush(id);
             }
@@ -394,15 +390,15 @@ impl ClientCore {
                 self.flush(id);
             }
         }
-        self.core.take_rearmed(&mut ids);
+        self.core.take_ready_for_input(&mut ids);
         for id in ids.drain(..) {
             if let Some(socket) = socket(&mut self.sockets, id) {
-                socket.queue_if_readable(&mut self.queued);
+                socket.queue_if_readable(&mut self.read_queue);
             }
         }
         self.ids = ids;
         self.core.update_charge(0);
-        self.has_work_left |= is_over || !self.queued.is_empty() || self.core.has_work_left();
+        self.has_work_left |= is_over || !self.read_queue.is_empty() || self.core.has_work_left();
         self.core.publish();
     }
 
@@ -418,6 +414,7 @@ impl ClientCore {
         if socket.stream.is_full() && self.core.has_unsent(id) {
             return;
         }
+        // Output in shared blocks is sent without a copy, unless it must leave in small pieces.
         if self.core.replies.blocks().used_bytes() > 0
             && !narrows
             && let Some(sent) = send_in_place(&mut self.core, socket)
@@ -429,6 +426,7 @@ impl ClientCore {
         if phase == Phase::Dead && socket.stream.is_full() {
             socket.discard_on_close();
         }
+        // `holds_back` is whether TLS has encrypted bytes that the socket has not taken.
         let is_all_sent = if phase == Phase::Dead || (unsent.is_empty() && !socket.stream.holds_back()) {
             true
         } else if socket.stream.is_full() {
@@ -450,10 +448,10 @@ impl ClientCore {
         let Sent::Bytes(count) = sent else { return self.abort(id, Disconnect::SendFailed) };
         if count > 0 {
             self.core.sent(id, count);
-            self.has_work_left |= self.core.has_held();
+            self.has_work_left |= self.core.has_retries_due();
         }
         if let Some(socket) = socket(&mut self.sockets, id).filter(|socket| socket.is_blocked()) {
-            socket.queue_if_readable(&mut self.queued);
+            socket.queue_if_readable(&mut self.read_queue);
         }
     }
 
@@ -473,7 +471,7 @@ impl ClientCore {
         self.core.closed(id);
         self.core.context.memory.note_traffic(socket.buffered_bytes);
         // Another connection may be waiting for the memory that this one has freed.
-        self.has_work_left |= self.core.has_held();
+        self.has_work_left |= self.core.has_retries_due();
     }
 
     /// At shutdown: sends as much output as the sockets accept, then closes them.

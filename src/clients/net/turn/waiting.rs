@@ -37,7 +37,6 @@ impl ClientCore {
         }
     }
 
-    /// Whether the lane and the inbox are empty.
     fn is_idle(&self) -> bool {
         !self.core.has_deliveries() && self.inbox.is_empty()
     }
@@ -69,7 +68,7 @@ impl ClientCore {
     /// Polls without blocking. Returns whether there were events.
     fn poll_once(&mut self) -> bool {
         let mut buffer = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];
-        let events = self.events(&mut buffer, Duration::ZERO);
+        let events = self.wait_for_events(&mut buffer, Duration::ZERO);
         self.note_events(events);
         !events.is_empty()
     }
@@ -92,7 +91,7 @@ impl ClientCore {
         self.core.idle();
         self.core.context.counters.activity.go_on(Doing::Asleep);
         let mut buffer = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];
-        let events = self.events(&mut buffer, limit);
+        let events = self.wait_for_events(&mut buffer, limit);
         drop(asleep);
         self.core.activate();
         let now_ns = self.core.context.config.clock.now_ns();
@@ -102,7 +101,7 @@ impl ClientCore {
     }
 
     /// Waits up to `limit` for epoll events. It takes fewer while watch events wait to be flushed.
-    fn events<'a>(&self, buffer: &'a mut [MaybeUninit<Event>], limit: Duration) -> &'a [Event] {
+    fn wait_for_events<'a>(&self, buffer: &'a mut [MaybeUninit<Event>], limit: Duration) -> &'a [Event] {
         let most = if self.has_unflushed_events { limits::EVENTS_WHILE_NOTIFYING } else { buffer.len() };
         match epoll::wait(&self.epoll, &mut buffer[..most], Some(&timespec(limit))) {
             Ok((events, _)) => events,
@@ -113,6 +112,7 @@ impl ClientCore {
 
     /// Queues the readable sockets, and lists for a flush those that have become writable.
     fn note_events(&mut self, events: &[Event]) {
+        // Without a socket event, the flag stays set while that client's one request is unanswered.
         self.poller.has_single_client = match events {
             [event] if event.data.u64() != DOORBELL_TOKEN => self.poller.is_alone_again(event.data.u64()),
             [] | [_] => self.awaits_single_reply(),
@@ -130,7 +130,7 @@ impl ClientCore {
                     let id = ConnectionId { core: self.core.index(), slot, generation };
                     let Some(socket) = socket(&mut self.sockets, id) else { continue };
                     let must_flush = socket.stream.note_ready(event.flags);
-                    socket.queue_if_readable(&mut self.queued);
+                    socket.queue_if_readable(&mut self.read_queue);
                     if must_flush {
                         self.core.mark_dirty(id);
                     }

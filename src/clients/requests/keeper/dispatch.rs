@@ -34,7 +34,7 @@ impl Core {
         let single_extension = is_single
             .then(|| KeeperRequest::decode(&request).map(|request| request.operations()[0].extension));
         let refusal = |code| WaitsFor::Answered(Outcome::Write(op, Answer::Error(code)));
-        let waits_for = if self.is_overdue(connection) {
+        let waits_for = if self.must_throttle(connection) {
             self.context.counters.throttled.increment();
             WaitsFor::Throttled
         } else if single_extension == Some(Ok(Extension::FilteredList(Filter::All))) {

@@ -12,7 +12,7 @@ mod writes;
 
 pub(super) use codes::{code_for, failure_for};
 pub(super) use nodes::FLAGS_PATH;
-pub(super) use reads::{demand, reply_bytes};
+pub(super) use reads::{reply_bytes, time_needed};
 pub(super) use writes::{answer_write, work_bytes};
 
 use crate::clients::{connection::Connection, context::CoreContext};
@@ -49,7 +49,7 @@ fn has_extension(request: &[u8]) -> bool {
 
 /// A quick test whether a read may be Keeper's: a Keeper operation, or a path below `/keeper`.
 #[inline]
-pub(super) fn may_answer(op: OpCode, body: &[u8]) -> bool {
+pub(super) fn may_be_keeper_read(op: OpCode, body: &[u8]) -> bool {
     op == OpCode::KEEPER
         || body.get(size_of::<i32>()..).is_some_and(|path| path.starts_with(nodes::PREFIX.as_bytes()))
 }

@@ -36,7 +36,7 @@ struct KeeperRead<'a, 'c> {
     nodes_left: usize,
     /// The names that plain lists, which examine no znode, may still return.
     names_left: usize,
-    bytes: &'a mut ReplyBudget<'c>,
+    budget: &'a mut ReplyBudget<'c>,
 }
 
 /// The node that a read names, and the kind of watch that it may set.
@@ -49,7 +49,7 @@ fn target<'r>(operation: &'r KeeperOperation<'_>) -> (&'r PathWatch<'r>, Modes) 
 }
 
 /// The time that a Keeper read needs, unless it is short. [`demand::time_needed`] calls this.
-pub(in crate::clients) fn demand(reader: &Reader, request: &[u8]) -> Option<Demand> {
+pub(in crate::clients) fn time_needed(reader: &Reader, request: &[u8]) -> Option<Demand> {
     if request.len() >= bounds::large_message_bytes() {
         return Some(Demand::OneTurn);
     }
@@ -122,8 +122,8 @@ pub(super) fn answer(
         return Ok(true);
     }
     let (mut codes, limits) = (Vec::new(), reads.context.config.multi_read);
-    let outcome = reads.read_batch(connection, xid, |view, bytes, out| {
-        let mut read = KeeperRead { view, nodes_left: NODES_MAX, names_left: NAMES_MAX, bytes };
+    let outcome = reads.read_batch(connection, xid, |view, budget, out| {
+        let mut read = KeeperRead { view, nodes_left: NODES_MAX, names_left: NAMES_MAX, budget };
         if let KeeperRequest::Alone(operation) = &request {
             codes.push(ErrorCode::OK);
             return read.put_result(out, operation);
@@ -167,7 +167,7 @@ impl<'a> KeeperRead<'a, '_> {
     /// Deducts examined znodes and reply bytes from the budgets.
     fn spend(&mut self, nodes: usize, bytes: usize) -> Result<(), ErrorCode> {
         self.nodes_left = self.nodes_left.checked_sub(nodes).ok_or(TOO_LARGE)?;
-        self.bytes.take(bytes)
+        self.budget.take(bytes)
     }
 
     /// Makes room for the values that `operations` read. Fails before they are copied if they exceed the budget.
@@ -177,7 +177,7 @@ impl<'a> KeeperRead<'a, '_> {
         let data_bytes: usize = nodes.map(|node| node.data_bytes()).sum();
         // The headers and lengths are shorter than a second stat.
         let bytes = data_bytes + operations.len() * 2 * Stat::ENCODED_BYTES;
-        self.bytes.reserve(bytes)?;
+        self.budget.reserve(bytes)?;
         out.reserve(bytes);
         Ok(())
     }
