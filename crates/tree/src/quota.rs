@@ -60,7 +60,9 @@ impl Track {
                 "countHardLimit" => track.count_hard = number,
                 "byteHardLimit" => track.bytes_hard = number,
                 "" => {}
-                _ => _ = track.others.insert(name.to_owned(), number),
+                _ => {
+                    track.others.insert(name.to_owned(), number);
+                }
             }
         }
         track
