@@ -119,19 +119,6 @@ pub struct RecoveryOptions {
     pub history_bytes_max: u64,
 }
 
-/// The snapshot that the tree was built from.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct UsedSnapshot {
-    /// Last transaction in it.
-    pub zxid: Zxid,
-    /// The file.
-    pub path: PathBuf,
-    /// Its uncompressed size.
-    pub bytes: u64,
-    /// Time to read, verify and load it.
-    pub elapsed: Duration,
-}
-
 /// An invalid snapshot that recovery has skipped. The server logs a warning for it.
 #[derive(Debug)]
 pub struct SkippedSnapshot {
@@ -149,8 +136,9 @@ pub struct Recovered {
     pub tree: Tree,
     /// Last zxid on the disk, committed or not (P31).
     pub last: Zxid,
-    /// `None` if there was none, because the disk was empty or its logs were trusted to begin with nothing.
-    pub snapshot: Option<UsedSnapshot>,
+    /// The snapshot that the tree was built from. `None` if the disk was empty, or its logs were trusted to
+    /// begin with nothing.
+    pub snapshot: Option<snapshot::Written>,
     /// The logs hold every transaction after this zxid, which is that of the loaded snapshot or of an older
     /// one.
     pub floor: Zxid,

@@ -2,8 +2,8 @@
 //! start then carries out the plan's repairs, while `check` and `verify` only report it.
 
 use super::{
-    Recovered, RecoveryError, RecoveryOptions, SNAPSHOTS_TRIED_MAX, SkippedSnapshot, UsedSnapshot,
-    check_without_snapshot, cut_off,
+    Recovered, RecoveryError, RecoveryOptions, SNAPSHOTS_TRIED_MAX, SkippedSnapshot, check_without_snapshot,
+    cut_off,
     log_batches::{self, LogsRead},
     read_error_at,
     read_rules::{FileAccess, ReadRules},
@@ -231,7 +231,7 @@ impl<'a> RecoverySource<'a> {
         scope: &'scope Scope<'scope, '_>,
         snapshots: Vec<NamedFile>,
         skipped: &mut Vec<SkippedSnapshot>,
-    ) -> Result<(Option<Tree>, Option<UsedSnapshot>, LogsRead), RecoveryError>
+    ) -> Result<(Option<Tree>, Option<snapshot::Written>, LogsRead), RecoveryError>
     where
         'a: 'scope,
     {
@@ -246,7 +246,7 @@ impl<'a> RecoverySource<'a> {
             });
             match loaded {
                 Ok((mut tree, bytes, replay)) => {
-                    let used = UsedSnapshot { zxid, path, bytes, elapsed: started.elapsed() };
+                    let used = snapshot::Written { zxid, path, bytes, elapsed: started.elapsed() };
                     return replay(&mut tree).map(|logs| (tree, Some(used), logs));
                 }
                 // Falling back to an older snapshot would not fix this error.

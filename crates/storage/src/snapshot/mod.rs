@@ -74,9 +74,9 @@ pub struct Written {
     pub zxid: Zxid,
     /// The file's path.
     pub path: PathBuf,
-    /// Plain bytes.
+    /// Its uncompressed size.
     pub bytes: u64,
-    /// Time it took.
+    /// The time to write it or, in a recovery, to read, verify and load it.
     pub elapsed: Duration,
 }
 
