@@ -33,7 +33,6 @@ use zkfast_wire::vote::Greeting;
 /// from the address that has the most.
 const HANDSHAKES_MAX: usize = 64;
 
-/// The least time between two log lines about callers that were refused.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The nice value of handshake threads. It gives them 1/3 of the pipeline's CPU weight.
@@ -49,7 +48,7 @@ pub(super) struct Opened {
     pub(super) address: SocketAddr,
     /// The bytes already read beyond the authentication exchange.
     pub(super) received: Vec<u8>,
-    /// The name under which a caller has logged in.
+    /// The SASL name of a caller that has logged in.
     login: Option<String>,
 }
 
@@ -120,9 +119,8 @@ pub(super) struct PeerAuthenticator {
     /// Handshake results: one per job, so the job limit bounds this channel.
     reports: (Sender<HandshakeReport>, Receiver<HandshakeReport>),
     last_id: u64,
-    /// Callers that were refused since the start.
-    pub(super) refused: u64,
-    logged_at: Option<Instant>,
+    pub(super) refused_count: u64,
+    refusal_logged_at: Option<Instant>,
 }
 
 impl PeerAuthenticator {
@@ -137,15 +135,14 @@ impl PeerAuthenticator {
             for_calls: HandshakePool::new(),
             reports: unbounded(),
             last_id: 0,
-            refused: 0,
-            logged_at: None,
+            refused_count: 0,
+            refusal_logged_at: None,
         }
     }
 
-    /// Starts the handshake on an incoming connection.
-    pub(super) fn accept(&mut self, port: Port, opened: Opened, options: &LinkOptions) {
+    pub(super) fn start_incoming(&mut self, port: Port, opened: Opened, options: &LinkOptions) {
         if self.callers.len() >= HANDSHAKES_MAX {
-            self.make_room();
+            self.evict_caller();
         }
         let members = options.addresses.values().flatten().map(|address| address.host.clone()).collect();
         match self.submit(&opened, Task::Accept { port, members }, Instant::now() + options.greeting_limit) {
@@ -155,7 +152,7 @@ impl PeerAuthenticator {
     }
 
     /// Closes the oldest caller of the IP address that has the most callers.
-    fn make_room(&mut self) {
+    fn evict_caller(&mut self) {
         let mut by_address = BTreeMap::new();
         for (id, (_, caller)) in &self.callers {
             by_address.entry(caller.address.ip()).or_insert((0, Reverse(*id))).0 += 1;
@@ -166,8 +163,7 @@ impl PeerAuthenticator {
         self.log_refusal(port, caller.address, &io::Error::other("too many peer handshakes are pending"));
     }
 
-    /// Starts the handshake on an outgoing connection.
-    pub(super) fn call(
+    pub(super) fn start_outgoing(
         &mut self,
         owner: DialOwner,
         opened: Opened,
@@ -243,16 +239,16 @@ impl PeerAuthenticator {
     }
 
     fn log_refusal(&mut self, port: Port, address: SocketAddr, error: &io::Error) {
-        self.refused += 1;
-        if self.logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
-            self.logged_at = Some(Instant::now());
+        self.refused_count += 1;
+        if self.refusal_logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
+            self.refusal_logged_at = Some(Instant::now());
             // The error text may contain input from an untrusted peer.
             let reason: String =
                 error.to_string().chars().filter(|char| !char.is_control()).take(500).collect();
             log::warn!(
                 "refused {address} on the port for {}: {reason} ({} refused so far). If it is a member, compare ssl.quorum.* and quorum.auth.* on both servers",
                 port.purpose(),
-                self.refused
+                self.refused_count
             );
         }
     }
@@ -265,7 +261,6 @@ impl Drop for PeerAuthenticator {
     }
 }
 
-/// A handshake worker thread.
 struct HandshakeWorker {
     security: Arc<LinkSecurity>,
     jobs: Receiver<HandshakeJob>,

@@ -6,8 +6,7 @@
 use super::{
     authentication::Opened,
     context::{LinkContext, SocketOwner},
-    poller::Token,
-    quorum::is_transient,
+    poller::{Token, is_transient},
 };
 use std::{collections::BTreeMap, io::Read, time::Instant};
 
@@ -30,8 +29,8 @@ impl QuorumCallers {
         }
         match context.watch(&opened.stream, SocketOwner::QuorumCaller) {
             Ok(token) => {
-                let deadline = context.now + context.options.snapshot_silence_limit;
-                self.0.insert(token, Caller { opened, deadline });
+                let init_limit = context.options.snapshot_silence_limit;
+                self.0.insert(token, Caller { opened, deadline: context.now + init_limit });
             }
             Err(error) => log::warn!("a learner at {} cannot be served: {error}", opened.address),
         }
@@ -49,8 +48,7 @@ impl QuorumCallers {
         (read > 0).then_some(opened)
     }
 
-    /// Closes the connections that have been silent for too long.
-    pub(super) fn advance(&mut self, context: &mut LinkContext) {
+    pub(super) fn close_overdue(&mut self, context: &mut LinkContext) {
         let now = context.now;
         for (token, Caller { opened, .. }) in self.0.extract_if(.., |_, caller| now >= caller.deadline) {
             log::debug!("{} connected to the quorum port and sent nothing", opened.address);

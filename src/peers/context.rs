@@ -25,7 +25,7 @@ pub(super) enum SocketOwner {
     /// A listening socket, by its index in `Links::listeners`.
     Listener(usize),
     /// An incoming election connection that has not sent its server id yet.
-    Caller,
+    ElectionCaller,
     /// An incoming connection to the quorum port that has not sent anything yet.
     QuorumCaller,
     /// An election connection.
@@ -39,7 +39,6 @@ pub(super) enum SocketOwner {
 pub(super) struct LinkContext {
     pub(super) options: LinkOptions,
     pub(super) poller: Poller,
-    /// The owner of each registered descriptor.
     owners: BTreeMap<Token, SocketOwner>,
     pub(super) lookups: Lookups,
     pub(super) authenticator: PeerAuthenticator,

@@ -1,5 +1,5 @@
-//! One attempt to reach a server at any of its addresses: lookup, then non-blocking connects, then authentication, all before one
-//! deadline.
+//! A *dial* reaches a server at any of its addresses: lookup, then non-blocking connects, then
+//! authentication, all before one deadline.
 //!
 //! Addresses are tried one after the other, but the next one does not wait for a silent one to time out (RFC 8305): a
 //! packet that is dropped by a firewall costs 200 ms, not `cnxTimeout`. When no address is left, the silent ones are tried again
@@ -38,23 +38,19 @@ pub(super) enum DialFailure {
     /// An address does not take connections.
     #[error("{0}: {1}")]
     Connect(SocketAddr, String),
-    /// Nothing answered in time.
     #[error("nothing answered within {} ms", .0.as_millis())]
     Deadline(Duration),
     /// The connection was established, but its handshake timed out.
     #[error("handshake and login did not end within {} ms", .0.as_millis())]
     HandshakeTimeout(Duration),
-    /// There is nothing to dial.
     #[error("no address is known")]
     NoAddress,
 }
 
-/// An input for a dial in progress.
 pub(super) enum DialEvent {
     /// The connect of this socket has ended.
     Ready(Token),
-    /// The security handshake has ended.
-    Handshake(CallOutcome),
+    HandshakeEnded(CallOutcome),
 }
 
 /// A non-blocking connect to one address.
@@ -66,21 +62,18 @@ struct Attempt {
     is_repeat: bool,
 }
 
-/// One attempt to connect to a server.
 pub(super) struct Dial {
     owner: DialOwner,
-    limit: Duration,
+    timeout: Duration,
     deadline: Instant,
     unresolved: Vec<HostPort>,
     /// The last good addresses of the hosts that have not resolved, until they are used.
     fallbacks: Vec<(HostPort, Vec<IpAddr>)>,
     fallback_at: Instant,
-    /// The resolved addresses that have not been tried yet.
-    candidates: VecDeque<SocketAddr>,
+    untried: VecDeque<SocketAddr>,
     attempts: Vec<Attempt>,
-    /// When the next address may be tried.
-    next_at: Option<Instant>,
-    failure: Option<DialFailure>,
+    next_attempt_at: Option<Instant>,
+    last_failure: Option<DialFailure>,
     /// The input of the security handshake: the expected hosts, and any greeting.
     errand: Errand,
     /// The handshake that a thread is running on an established connection. No other address is tried meanwhile.
@@ -95,21 +88,21 @@ impl Dial {
         errand: Errand,
         context: &mut LinkContext,
     ) -> Self {
-        let limit = match owner {
+        let timeout = match owner {
             DialOwner::Peer(_) => context.options.election_dial_limit,
             DialOwner::Learner | DialOwner::Probe(_) => context.options.leader_dial_limit,
         };
         let mut dial = Self {
             owner,
-            limit,
-            deadline: context.now + limit,
+            timeout,
+            deadline: context.now + timeout,
             unresolved: Vec::new(),
             fallbacks: Vec::new(),
             fallback_at: context.now + LOOKUP_WAIT,
-            candidates: VecDeque::new(),
+            untried: VecDeque::new(),
             attempts: Vec::new(),
-            next_at: None,
-            failure: None,
+            next_attempt_at: None,
+            last_failure: None,
             errand,
             handshake: None,
         };
@@ -128,14 +121,12 @@ impl Dial {
             Ok(addresses) => {
                 self.fallbacks.retain(|(other, _)| other != host);
                 for address in addresses.into_iter().map(|ip| in_zone(host, ip)) {
-                    if self.candidates.len() < limits::DIAL_ADDRESSES_MAX
-                        && !self.candidates.contains(&address)
-                    {
-                        self.candidates.push_back(address);
+                    if self.untried.len() < limits::DIAL_ADDRESSES_MAX && !self.untried.contains(&address) {
+                        self.untried.push_back(address);
                     }
                 }
             }
-            Err(reason) => self.failure = Some(DialFailure::Name(reason)),
+            Err(reason) => self.last_failure = Some(DialFailure::Name(reason)),
         }
     }
 
@@ -149,7 +140,7 @@ impl Dial {
 
     /// The next time to check this dial, even without a socket event.
     pub(super) fn next_deadline(&self) -> Instant {
-        let stagger = self.next_at.filter(|_| !self.attempts.is_empty() || !self.candidates.is_empty());
+        let stagger = self.next_attempt_at.filter(|_| !self.attempts.is_empty() || !self.untried.is_empty());
         let fallback = (!self.fallbacks.is_empty()).then_some(self.fallback_at);
         stagger
             .into_iter()
@@ -163,7 +154,7 @@ impl Dial {
     pub(super) fn handle(&mut self, event: DialEvent, context: &mut LinkContext) -> Option<Opened> {
         match event {
             DialEvent::Ready(token) => self.ready(token, context),
-            DialEvent::Handshake(outcome) => {
+            DialEvent::HandshakeEnded(outcome) => {
                 self.handshake = None;
                 outcome.map_err(|(address, error)| self.fail(address, &error)).ok()
             }
@@ -202,12 +193,12 @@ impl Dial {
         // A greeting on a second connection would make the peer close the first.
         for attempt in self.attempts.drain(..) {
             context.unwatch(&attempt.socket, attempt.token);
-            self.candidates.extend(
+            self.untried.extend(
                 Some(attempt.address).filter(|address| !attempt.is_repeat && *address != opened.address),
             );
         }
         let address = opened.address;
-        match context.authenticator.call(self.owner, opened, self.errand.clone(), self.deadline) {
+        match context.authenticator.start_outgoing(self.owner, opened, self.errand.clone(), self.deadline) {
             Ok(handshake) => self.handshake = Some(handshake),
             Err(error) => self.fail(address, &error),
         }
@@ -220,10 +211,10 @@ impl Dial {
     pub(super) fn progress(&mut self, context: &mut LinkContext) -> Result<(), DialFailure> {
         if context.now >= self.deadline {
             if self.handshake.is_some() {
-                self.failure = Some(DialFailure::HandshakeTimeout(self.limit));
+                self.last_failure = Some(DialFailure::HandshakeTimeout(self.timeout));
             }
             self.cancel(context);
-            return Err(self.failure.take().unwrap_or(DialFailure::Deadline(self.limit)));
+            return Err(self.last_failure.take().unwrap_or(DialFailure::Deadline(self.timeout)));
         }
         if self.handshake.is_some() {
             return Ok(());
@@ -233,25 +224,26 @@ impl Dial {
                 self.take_addresses(&host, Ok(addresses));
             }
         }
-        if self.candidates.is_empty() && self.next_at.take_if(|at| context.now >= *at).is_some() {
+        // All addresses were tried. Repeat the silent ones, each in place of its previous repeat.
+        if self.untried.is_empty() && self.next_attempt_at.take_if(|at| context.now >= *at).is_some() {
             for repeat in self.attempts.extract_if(.., |attempt| attempt.is_repeat) {
                 context.unwatch(&repeat.socket, repeat.token);
             }
-            self.candidates.extend(self.attempts.iter().map(|attempt| attempt.address));
+            self.untried.extend(self.attempts.iter().map(|attempt| attempt.address));
         }
-        while self.attempts.is_empty() || self.next_at.is_none_or(|at| context.now >= at) {
-            let Some(address) = self.candidates.pop_front() else { break };
+        while self.attempts.is_empty() || self.next_attempt_at.is_none_or(|at| context.now >= at) {
+            let Some(address) = self.untried.pop_front() else { break };
             match self.connect(address, context) {
-                Ok(()) => self.next_at = Some(context.now + STAGGER),
+                Ok(()) => self.next_attempt_at = Some(context.now + STAGGER),
                 Err(error) => self.fail(address, &error),
             }
         }
-        self.next_at.get_or_insert(context.now + STAGGER);
+        self.next_attempt_at.get_or_insert(context.now + STAGGER);
         // The next dial can try a known address again sooner than a hung lookup ends.
         let awaits_name = !self.fallbacks.is_empty()
             || self.unresolved.iter().any(|host| context.lookups.last_good(&host.host).is_none());
-        if self.attempts.is_empty() && self.candidates.is_empty() && !awaits_name {
-            return Err(self.failure.take().unwrap_or(DialFailure::NoAddress));
+        if self.attempts.is_empty() && self.untried.is_empty() && !awaits_name {
+            return Err(self.last_failure.take().unwrap_or(DialFailure::NoAddress));
         }
         Ok(())
     }
@@ -273,7 +265,7 @@ impl Dial {
     }
 
     fn fail(&mut self, address: SocketAddr, error: &io::Error) {
-        self.failure = Some(DialFailure::Connect(address, error.to_string()));
+        self.last_failure = Some(DialFailure::Connect(address, error.to_string()));
     }
 
     /// Cancels all attempts in progress. Drop the dial afterwards.
@@ -287,8 +279,7 @@ impl Dial {
     }
 }
 
-/// The host names of these addresses.
-pub(super) fn hosts_of(addresses: &[HostPort]) -> Vec<String> {
+pub(super) fn host_names(addresses: &[HostPort]) -> Vec<String> {
     addresses.iter().map(|address| address.host.clone()).collect()
 }
 

@@ -10,12 +10,11 @@
 use super::{
     authentication::Opened,
     context::{LinkContext, SocketOwner},
-    dial::{Dial, DialEvent, DialFailure, hosts_of, parse_address},
+    dial::{Dial, DialEvent, DialFailure, host_names, parse_address},
     names::LookupResult,
     peer::{Opener, Peer, PeerState},
-    poller::{Ready, Token},
+    poller::{Ready, Token, is_transient},
     purpose::DialOwner,
-    quorum::is_transient,
 };
 use crate::metrics::links::{LinkFailureCounts, PeerMetrics};
 use bytes::Bytes;
@@ -37,7 +36,6 @@ use zkfast_zab::Event;
 /// knock is older than the connection. A peer that really lost it knocks again.
 const SIMULTANEOUS_DIAL_WINDOW: Duration = Duration::from_secs(1);
 
-/// Bytes of the longest greeting.
 const GREETING_BYTES_MAX: usize = Greeting::HEAD_BYTES + Greeting::ADDRESS_BYTES_MAX;
 
 /// An incoming connection that has not sent its server id yet.
@@ -55,8 +53,7 @@ pub(super) struct ElectionPort {
     /// The peers with something to write at the next flush.
     dirty: Vec<ServerId>,
     has_logged_own_id: bool,
-    /// Whether this server announces that it accepts probes.
-    pub(super) announces: bool,
+    pub(super) announces_probes: bool,
     pub(super) failure_counts: LinkFailureCounts,
 }
 
@@ -85,7 +82,7 @@ impl ElectionPort {
         );
         frame::write(&mut message, |out| {
             notification.encode(out);
-            if self.announces {
+            if self.announces_probes {
                 extension::append_probe_announcement(notification, out);
             }
         });
@@ -102,12 +99,11 @@ impl ElectionPort {
         if peer.is_up() {
             self.mark_dirty(to);
         } else {
-            self.call(to, context);
+            self.dial_if_down(to, context);
         }
     }
 
-    /// Connects to a peer, unless there is a connection.
-    pub(super) fn call(&mut self, id: ServerId, context: &mut LinkContext) {
+    pub(super) fn dial_if_down(&mut self, id: ServerId, context: &mut LinkContext) {
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.dial_soon(context.now);
             self.advance_peer(id, context);
@@ -124,7 +120,7 @@ impl ElectionPort {
             self.failure_counts.refused += 1;
             self.close_caller(oldest, context);
         }
-        match context.watch(&opened.stream, SocketOwner::Caller) {
+        match context.watch(&opened.stream, SocketOwner::ElectionCaller) {
             Ok(token) => {
                 let deadline = context.now + context.options.greeting_limit;
                 self.callers.insert(token, Caller { opened, deadline });
@@ -210,7 +206,7 @@ impl ElectionPort {
         if peer.disconnect(context) {
             context.events.push(Event::PeerDown { peer: id });
         }
-        self.call(id, context);
+        self.dial_if_down(id, context);
     }
 
     // Connections
@@ -238,7 +234,7 @@ impl ElectionPort {
         peer.connect(opened, token, opener, first, context);
         context.events.push(Event::PeerUp { peer: id });
         self.mark_dirty(id);
-        self.feed(id, &received, context);
+        self.decode_notifications(id, &received, context);
     }
 
     pub(super) fn peer_ready(&mut self, id: ServerId, ready: Ready, context: &mut LinkContext) {
@@ -253,7 +249,7 @@ impl ElectionPort {
             Ok(0) => self.fail(id, "the other side closed it", context),
             Ok(read) => {
                 let scratch = std::mem::take(&mut context.scratch);
-                self.feed(id, &scratch[..read], context);
+                self.decode_notifications(id, &scratch[..read], context);
                 context.scratch = scratch;
             }
             Err(error) if is_transient(&error) => {}
@@ -261,8 +257,7 @@ impl ElectionPort {
         }
     }
 
-    /// Decodes received bytes into notifications.
-    fn feed(&mut self, id: ServerId, read: &[u8], context: &mut LinkContext) {
+    fn decode_notifications(&mut self, id: ServerId, read: &[u8], context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let mut messages = Vec::new();
         let fed = peer.feed(read, |message| messages.push(message));
@@ -291,7 +286,6 @@ impl ElectionPort {
         }
     }
 
-    /// Writes the queued messages.
     pub(super) fn flush(&mut self, context: &mut LinkContext) {
         for id in std::mem::take(&mut self.dirty) {
             let Some(peer) = self.peers.get_mut(&id) else { continue };
@@ -328,9 +322,10 @@ impl ElectionPort {
 
     pub(super) fn dial_event(&mut self, id: ServerId, event: DialEvent, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let has_greeted = matches!(event, DialEvent::Handshake(_));
+        let has_greeted = matches!(event, DialEvent::HandshakeEnded(_));
         if let Some(opened) = peer.dial.as_mut().and_then(|dial| dial.handle(event, context)) {
-            self.opened(id, opened, if has_greeted { Vec::new() } else { own_greeting(context) }, context);
+            let greeting = if has_greeted { Vec::new() } else { own_greeting(context) };
+            self.dial_succeeded(id, opened, greeting, context);
         }
     }
 
@@ -342,14 +337,9 @@ impl ElectionPort {
 
     /// Advances dials, starts those that are due, and closes incoming connections that sent no greeting in time.
     pub(super) fn advance(&mut self, context: &mut LinkContext) {
-        let (now, may_call) = (context.now, context.is_reachable);
-        let due: Vec<ServerId> = self
-            .peers
-            .values()
-            .filter(|peer| peer.needs_advance(now, may_call))
-            .map(|peer| peer.id)
-            .collect();
-        for id in due {
+        let now = context.now;
+        let due = self.peers.values().filter(|peer| peer.needs_advance(context));
+        for id in Vec::from_iter(due.map(|peer| peer.id)) {
             self.advance_peer(id, context);
         }
         for (token, caller) in self.callers.extract_if(.., |_, caller| now >= caller.deadline) {
@@ -359,16 +349,13 @@ impl ElectionPort {
     }
 
     fn advance_peer(&mut self, id: ServerId, context: &mut LinkContext) {
-        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.needs_advance(context)) else { return };
         if peer.dial.is_none() {
-            if !context.is_reachable || !peer.is_dial_due(context.now) {
-                return;
-            }
             // Verify the peer against its configured hosts, if any, rather than those that it announced itself.
-            let hosts = hosts_of(if peer.configured.is_empty() { &peer.announced } else { &peer.configured });
+            let hosts =
+                host_names(if peer.configured.is_empty() { &peer.announced } else { &peer.configured });
             let errand = Errand { hosts, greeting: own_greeting(context), is_knock: context.options.me < id };
-            peer.dial = Some(Dial::start(DialOwner::Peer(id), peer.addresses(), errand, context));
-            peer.retry_at = None;
+            peer.start_dial(Dial::start(DialOwner::Peer(id), peer.addresses(), errand, context), context.now);
         }
         let Some(dial) = &mut peer.dial else { return };
         if let Err(failure) = dial.progress(context) {
@@ -384,7 +371,7 @@ impl ElectionPort {
     }
 
     /// `greeting` is empty if it was already sent during the handshake.
-    fn opened(&mut self, id: ServerId, opened: Opened, greeting: Vec<u8>, context: &mut LinkContext) {
+    fn dial_succeeded(&mut self, id: ServerId, opened: Opened, greeting: Vec<u8>, context: &mut LinkContext) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if let Some(mut dial) = peer.dial.take() {
             dial.cancel(context);

@@ -26,12 +26,11 @@ pub(super) struct Inbox {
     data_bytes_max: usize,
     /// Whether full-size packets are allowed: the remote server leads, or is a learner that was sent
     /// UPTODATE. Only such a learner sends requests and session touches.
-    is_served: bool,
+    allows_full_size: bool,
     /// The beginning of a packet that is not whole yet.
-    rest: Vec<u8>,
+    partial: Vec<u8>,
 }
 
-/// A decoded part of the input.
 pub(super) enum Decoded {
     Packet(Packet),
     Batch(Batch),
@@ -60,23 +59,20 @@ impl Garbage {
 
 impl Inbox {
     pub(super) fn new(direction: Direction, data_bytes_max: usize) -> Self {
-        let is_served = direction == Direction::ToLearner;
-        Self { direction, data_bytes_max, is_served, rest: Vec::new() }
+        let allows_full_size = direction == Direction::ToLearner;
+        Self { direction, data_bytes_max, allows_full_size, partial: Vec::new() }
     }
 
-    /// Allows packets up to the full size limit from now on.
-    pub(super) fn serve(&mut self) {
-        self.is_served = true;
+    pub(super) fn allow_full_size(&mut self) {
+        self.allows_full_size = true;
     }
 
-    /// Bytes kept for a packet that is not whole yet.
-    pub(super) fn kept_bytes(&self) -> usize {
-        self.rest.len()
+    pub(super) fn partial_bytes(&self) -> usize {
+        self.partial.len()
     }
 
-    /// Whether the buffered bytes exceed the limit for a learner that is not served yet.
-    pub(super) fn is_long(&self) -> bool {
-        self.kept_bytes() > HEAD_BYTES + 2 * JOINING_BYTES_MAX
+    pub(super) fn exceeds_joining_limit(&self) -> bool {
+        self.partial_bytes() > HEAD_BYTES + 2 * JOINING_BYTES_MAX
     }
 
     /// Reads straight into the memory that the packets will share, for the next [`feed`](Self::feed). That saves a copy, and costs a
@@ -84,9 +80,9 @@ impl Inbox {
     pub(super) fn read_in_place(&mut self, socket: &TcpStream) -> io::Result<usize> {
         let available = rustix::io::ioctl_fionread(socket)? as usize;
         // Space for all of a long packet, which would otherwise be copied each time that the buffer grows.
-        let missing = self.packet_bytes_min().saturating_sub(self.rest.len());
-        self.rest.reserve(available.clamp(1, limits::LINK_READ_BYTES).max(missing));
-        Ok(rustix::io::read(socket, rustix::buffer::spare_capacity(&mut self.rest))?)
+        let missing = self.partial_packet_bytes_min().saturating_sub(self.partial.len());
+        self.partial.reserve(available.clamp(1, limits::LINK_READ_BYTES).max(missing));
+        Ok(rustix::io::read(socket, rustix::buffer::spare_capacity(&mut self.partial))?)
     }
 
     /// Decodes received bytes. `take` gets each complete packet and returns whether to continue. If it stops, the bytes after
@@ -96,12 +92,12 @@ impl Inbox {
         read: &[u8],
         mut take: impl FnMut(Decoded) -> bool,
     ) -> Result<Option<Bytes>, Garbage> {
-        self.rest.extend_from_slice(read);
+        self.partial.extend_from_slice(read);
         // Decoding looks at whole buffers, so a long packet is decoded once, when it is there, not at each read.
-        if self.rest.len() < self.packet_bytes_min() {
+        if self.partial.len() < self.partial_packet_bytes_min() {
             return self.check_length();
         }
-        let mut chunk = Bytes::from(std::mem::take(&mut self.rest));
+        let mut chunk = Bytes::from(std::mem::take(&mut self.partial));
         while let Some((decoded, taken)) = self.decode(&chunk)? {
             let go_on = take(decoded);
             chunk.advance(taken);
@@ -109,7 +105,7 @@ impl Inbox {
                 return Ok(Some(chunk));
             }
         }
-        self.rest.extend_from_slice(&chunk);
+        self.partial.extend_from_slice(&chunk);
         self.check_length()
     }
 
@@ -121,9 +117,8 @@ impl Inbox {
         Ok(packet.map(|(packet, taken)| (Decoded::Packet(packet), taken)))
     }
 
-    /// The minimum size of the partly buffered packet, in bytes.
-    fn packet_bytes_min(&self) -> usize {
-        let Some(length) = self.rest.get(HEAD_BYTES - 4..HEAD_BYTES) else {
+    fn partial_packet_bytes_min(&self) -> usize {
+        let Some(length) = self.partial.get(HEAD_BYTES - 4..HEAD_BYTES) else {
             return HEAD_BYTES;
         };
         let length = i32::from_be_bytes(length.try_into().expect("four bytes"));
@@ -135,16 +130,16 @@ impl Inbox {
     }
 
     const fn data_bytes_max(&self) -> usize {
-        if self.is_served { self.data_bytes_max } else { JOINING_BYTES_MAX }
+        if self.allows_full_size { self.data_bytes_max } else { JOINING_BYTES_MAX }
     }
 
     const fn bytes_max(&self) -> usize {
-        let identities = if self.is_served { IDENTITIES_BYTES_MAX } else { JOINING_BYTES_MAX };
+        let identities = if self.allows_full_size { IDENTITIES_BYTES_MAX } else { JOINING_BYTES_MAX };
         HEAD_BYTES + self.data_bytes_max() + identities
     }
 
     fn check_length(&self) -> Result<Option<Bytes>, Garbage> {
-        if self.rest.len() > self.bytes_max() { Err(Garbage::TooLong(self.bytes_max())) } else { Ok(None) }
+        if self.partial.len() > self.bytes_max() { Err(Garbage::TooLong(self.bytes_max())) } else { Ok(None) }
     }
 }
 
@@ -188,15 +183,15 @@ mod tests {
         for received_before in [&[][..], &joining] {
             let joined = || {
                 let mut inbox = Inbox::new(Direction::ToLeader, 1 << 20);
-                assert!(inbox.feed(received_before, |_| true).is_ok() && inbox.kept_bytes() == 0);
+                assert!(inbox.feed(received_before, |_| true).is_ok() && inbox.partial_bytes() == 0);
                 inbox
             };
             let mut inbox = joined();
-            assert!(inbox.feed(&short, |_| true).is_ok() && inbox.kept_bytes() == short.len());
+            assert!(inbox.feed(&short, |_| true).is_ok() && inbox.partial_bytes() == short.len());
             assert!(joined().feed(&long, |_| true).is_err());
             let mut inbox = joined();
-            inbox.serve();
-            assert!(inbox.feed(&long, |_| true).is_ok() && inbox.kept_bytes() == long.len());
+            inbox.allow_full_size();
+            assert!(inbox.feed(&long, |_| true).is_ok() && inbox.partial_bytes() == long.len());
         }
 
         let mut long = Vec::new();

@@ -28,9 +28,8 @@ const BIND_RETRY: Duration = Duration::from_secs(1);
 const OWN_NAME_LIMIT: Duration = Duration::from_secs(5);
 
 /// The interval between warnings while this server's own name does not resolve.
-const NAME_REMINDER: Duration = Duration::from_secs(60);
+const NAME_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long accepting pauses when the system is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 enum State {
@@ -46,14 +45,13 @@ enum State {
 
 pub(super) struct Listener {
     pub(super) port: Port,
+    /// The position in `Links::listeners`.
     index: usize,
     address: HostPort,
     state: State,
-    failures: u32,
-    /// The last failure logged, so that it is not logged twice.
+    failed_binds: u32,
     last_logged_error: String,
-    /// When to log again that this server's host name does not resolve.
-    remind_at: Option<Instant>,
+    next_name_warning_at: Option<Instant>,
 }
 
 impl Listener {
@@ -65,9 +63,9 @@ impl Listener {
             index,
             address,
             state: State::Waiting(context.now),
-            failures: 0,
+            failed_binds: 0,
             last_logged_error: String::new(),
-            remind_at: None,
+            next_name_warning_at: None,
         }
     }
 
@@ -187,9 +185,9 @@ impl Listener {
                 let at = socket.local_addr().map_or(self.address.to_string(), |address| address.to_string());
                 log::info!("listening on {at} for {}", self.port.purpose());
                 self.state = State::Listening { socket, token, paused_until: None };
-                self.failures = 0;
+                self.failed_binds = 0;
                 self.last_logged_error.clear();
-                self.remind_at = None;
+                self.next_name_warning_at = None;
                 Ok(())
             }
             Err(error) => self.bind_failed(error.to_string(), context),
@@ -209,15 +207,15 @@ impl Listener {
             (self.last_logged_error, self.state) = (reason, State::Waiting(context.now + BIND_RETRY));
             return Ok(());
         }
-        self.failures += 1;
+        self.failed_binds += 1;
         let tries_max = context.options.bind_tries_max;
-        if tries_max > 0 && self.failures >= tries_max {
+        if tries_max > 0 && self.failed_binds >= tries_max {
             return Err(LinkError::Bind {
                 me: context.options.me,
                 place: self.port.place(),
                 address: self.address.clone(),
                 purpose: self.port.purpose(),
-                tries: self.failures,
+                tries: self.failed_binds,
                 reason,
             });
         }
@@ -235,10 +233,10 @@ impl Listener {
 
     /// Logs the lookup failure when it first occurs, then at long intervals.
     fn log_name_failure(&mut self, reason: &str, context: &LinkContext) {
-        if self.remind_at.is_some_and(|at| context.now < at) {
+        if self.next_name_warning_at.is_some_and(|at| context.now < at) {
             return;
         }
-        self.remind_at = Some(context.now + NAME_REMINDER);
+        self.next_name_warning_at = Some(context.now + NAME_WARNING_INTERVAL);
         let (me, address, purpose) = (context.options.me, &self.address, self.port.purpose());
         log::warn!(
             "cannot listen on {address} for {purpose} yet: the host of this server's own line server.{me} has no address: \
@@ -303,15 +301,15 @@ impl Listener {
 fn reserve(address: SocketAddr) -> io::Result<Socket> {
     let port = address.port();
     if !address.ip().is_unspecified() {
-        return bound(address);
+        return bind_socket(address);
     }
-    bound((Ipv6Addr::UNSPECIFIED, port).into()).or_else(|error| {
+    bind_socket((Ipv6Addr::UNSPECIFIED, port).into()).or_else(|error| {
         let is_in_use = error.kind() == io::ErrorKind::AddrInUse;
-        if is_in_use { Err(error) } else { bound((Ipv4Addr::UNSPECIFIED, port).into()) }
+        if is_in_use { Err(error) } else { bind_socket((Ipv4Addr::UNSPECIFIED, port).into()) }
     })
 }
 
-fn bound(address: SocketAddr) -> io::Result<Socket> {
+fn bind_socket(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() {
         socket.set_only_v6(!address.ip().is_unspecified())?;

@@ -99,9 +99,7 @@ pub struct Links {
     callers: QuorumCallers,
     /// `None` unless probes are enabled.
     prober: Option<Prober>,
-    /// The last poll was skipped.
-    has_skipped: bool,
-    /// When [`Self::advance`] was called last.
+    skipped_last_poll: bool,
     advanced_at: Instant,
     /// `observerMasterPort`.
     observer_port: Option<u16>,
@@ -140,7 +138,7 @@ impl Links {
             quorum: QuorumPort::default(),
             callers: QuorumCallers::default(),
             prober: None,
-            has_skipped: false,
+            skipped_last_poll: false,
             advanced_at: Instant::now(),
             observer_port: None,
             voters: Vec::new(),
@@ -153,7 +151,7 @@ impl Links {
     /// connection to the quorum port waits for its first byte.
     pub(crate) fn enable_probes(&mut self, tick: Duration, registry: Arc<MetricsRegistry>) {
         self.prober = Some(Prober::new(tick, registry));
-        self.election.announces = true;
+        self.election.announces_probes = true;
     }
 
     /// Sends on `sender` as soon as all ports are bound, which may be now.
@@ -240,7 +238,6 @@ impl Links {
         listeners.chain(others.into_iter().flatten()).min()
     }
 
-    /// Handles the descriptors that the last sleep found ready.
     fn handle_ready(&mut self) -> Result<(), LinkError> {
         self.context.now = Instant::now();
         let mut has_only_urgent_work = !self.context.poller.ready.is_empty();
@@ -253,11 +250,11 @@ impl Links {
                 SocketOwner::Doorbell => {}
                 SocketOwner::Waker => {
                     context.waker.reset();
-                    self.quorum.woken(context);
+                    self.quorum.handle_wake_up(context);
                     self.take_finished_handshakes();
                 }
                 SocketOwner::Listener(index) => self.accept(index),
-                SocketOwner::Caller => self.election.caller_ready(ready.token, context),
+                SocketOwner::ElectionCaller => self.election.caller_ready(ready.token, context),
                 SocketOwner::QuorumCaller => {
                     if let Some(opened) = self.callers.ready(ready.token, context) {
                         self.quorum.accepted(Port::Quorum, opened, context);
@@ -290,7 +287,7 @@ impl Links {
         }
         self.election.advance(&mut self.context);
         self.quorum.advance(&mut self.context);
-        self.callers.advance(&mut self.context);
+        self.callers.close_overdue(&mut self.context);
         if let Some(prober) = &mut self.prober {
             prober.advance(&self.voters, (&self.election, &self.quorum), &mut self.context);
         }
@@ -319,7 +316,7 @@ impl Links {
             }
             match port {
                 _ if context.options.security.concerns_callers() => {
-                    context.authenticator.accept(port, opened, &context.options)
+                    context.authenticator.start_incoming(port, opened, &context.options)
                 }
                 Port::Election => self.election.accepted(opened, context),
                 Port::Quorum | Port::Observers => self.take_learner(port, opened),
@@ -336,7 +333,6 @@ impl Links {
         }
     }
 
-    /// Passes connections whose handshakes have finished to their ports.
     fn take_finished_handshakes(&mut self) {
         while let Some(finished) = self.context.authenticator.take_finished() {
             let context = &mut self.context;
@@ -346,7 +342,7 @@ impl Links {
                 }
                 FinishedHandshake::Learner(port, opened) => self.take_learner(port, opened),
                 FinishedHandshake::Call(owner, outcome) => {
-                    self.dial_event(owner, DialEvent::Handshake(outcome))
+                    self.dial_event(owner, DialEvent::HandshakeEnded(outcome))
                 }
             }
         }
@@ -394,7 +390,7 @@ impl Links {
     pub fn failure_counts(&self) -> LinkFailureCounts {
         let (mut failure_counts, votes) = (self.quorum.failure_counts, self.election.failure_counts);
         failure_counts.garbage += votes.garbage;
-        failure_counts.refused += votes.refused + self.context.authenticator.refused;
+        failure_counts.refused += votes.refused + self.context.authenticator.refused_count;
         failure_counts.silent += votes.silent;
         failure_counts
     }
@@ -410,9 +406,9 @@ impl PeerLinks for Links {
     }
 
     fn sleep(&mut self, limit: Duration) -> Result<(), LinkError> {
-        self.has_skipped =
-            limit.is_zero() && !self.has_skipped && self.context.now.elapsed() < POLL_INTERVAL_MIN;
-        if self.has_skipped {
+        self.skipped_last_poll =
+            limit.is_zero() && !self.skipped_last_poll && self.context.now.elapsed() < POLL_INTERVAL_MIN;
+        if self.skipped_last_poll {
             return Ok(());
         }
         let mut limit = if self.context.events.is_empty() { limit } else { Duration::ZERO };
@@ -456,7 +452,7 @@ impl PeerLinks for Links {
         // A member that was down during the change may know none of the present voters. It learns of them from their votes.
         let votes = self.voters.contains(&me);
         for member in members.iter().filter(|member| votes && member.id != me) {
-            self.election.call(member.id, &mut self.context);
+            self.election.dial_if_down(member.id, &mut self.context);
         }
         Ok(())
     }
@@ -476,7 +472,7 @@ impl PeerLinks for Links {
 
     fn send(&mut self, link: LinkId, packet: &Packet) {
         if matches!(packet, Packet::UpToDate) {
-            self.quorum.serve(link);
+            self.quorum.allow_requests(link);
         }
         self.quorum.put(link, 1, &self.context, |outbox| put_packet(packet, outbox));
     }
@@ -504,7 +500,7 @@ impl PeerLinks for Links {
         self.quorum.put(link, count, &self.context, |outbox| {
             outbox.put(count, |out| wire::encode_commits(first, last, out));
         });
-        self.quorum.committed(link, count, &mut self.context);
+        self.quorum.flush_single_commit(link, count, &mut self.context);
     }
 
     fn stream(&mut self, link: LinkId, through: Zxid, source: Source) -> io::Result<()> {

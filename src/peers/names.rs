@@ -39,7 +39,6 @@ impl Names for SystemNames {
     }
 }
 
-/// The result of a lookup.
 pub(super) type LookupResult = Result<Vec<IpAddr>, String>;
 
 /// The lookups in progress, and the last good addresses of each member.
@@ -111,7 +110,6 @@ impl Lookups {
             .map_err(|error| format!("no thread for the lookup: {error}"))
     }
 
-    /// The result of the last successful lookup of a member's host.
     pub(super) fn last_good(&self, host: &str) -> Option<Vec<IpAddr>> {
         self.last_good.get(host).cloned()
     }

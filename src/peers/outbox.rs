@@ -5,7 +5,10 @@
 //! The caller limits the queued bytes. A stream is bounded by its channel instead, and holds back all that
 //! was queued after it. Heartbeats overtake queued data ([`Outbox::put_heartbeat`]).
 
-use super::stream::{Produced, StreamEnd};
+use super::{
+    poller::is_transient,
+    stream::{Produced, StreamEnd},
+};
 use bytes::{Buf, Bytes};
 use std::{
     collections::VecDeque,
@@ -39,21 +42,17 @@ enum Part {
     Sample(Instant),
 }
 
-/// The result of a write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum WriteOutcome {
-    /// Nothing is left.
-    All,
+    Drained,
     /// More could leave as soon as the socket has space.
-    Some,
+    Partial,
     /// The next byte comes from a thread that has not produced it yet.
     Starved,
 }
 
-/// Why sending failed.
 #[derive(Debug)]
 pub(super) enum WriteError {
-    /// The socket is broken.
     Socket(io::Error),
     /// The next data to send cannot be read.
     Source(io::Error),
@@ -87,7 +86,6 @@ impl Outbox {
         self.parts.iter().any(|part| matches!(part, Part::Stream(_)))
     }
 
-    /// Appends a number of small packets.
     pub(super) fn put(&mut self, count: u64, encode: impl FnOnce(&mut Vec<u8>)) {
         if !matches!(self.parts.back(), Some(Part::Run { bytes, .. }) if bytes.len() < RUN_BYTES) {
             self.begin_run(0);
@@ -170,39 +168,37 @@ impl Outbox {
         self.samples.drain(..)
     }
 
-    /// Makes one write call. Returns its outcome and the bytes sent. `done` gets the marks that were passed.
+    /// Makes one write call. Returns its outcome and the bytes sent.
     ///
     /// # Errors
     /// If the socket fails, or the source of a stream does.
     pub(super) fn write(
         &mut self,
         stream: &SharedStream,
-        done: &mut Vec<Zxid>,
+        passed_marks: &mut Vec<Zxid>,
     ) -> Result<(WriteOutcome, usize), WriteError> {
-        let starved = self.pull(done)?;
-        let Some(outcome) = self.offer(stream) else {
-            return Ok((if starved { WriteOutcome::Starved } else { WriteOutcome::All }, 0));
-        };
-        let sent = match outcome {
-            Ok(0) => return Err(WriteError::Socket(io::ErrorKind::WriteZero.into())),
-            Ok(sent) => sent,
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
-                return Ok((WriteOutcome::Some, 0));
+        self.prepare_head(passed_marks)?;
+        let sent = match self.write_to_socket(stream) {
+            None => 0,
+            Some(Ok(0)) => return Err(WriteError::Socket(io::ErrorKind::WriteZero.into())),
+            Some(Ok(sent)) => {
+                self.remove_sent(sent, passed_marks);
+                self.prepare_head(passed_marks)?;
+                sent
             }
-            Err(error) => return Err(WriteError::Socket(error)),
+            Some(Err(error)) if is_transient(&error) => 0,
+            Some(Err(error)) => return Err(WriteError::Socket(error)),
         };
-        self.take_sent(sent, done);
-        let starved = self.pull(done)?;
-        let written = match self.parts.front() {
-            None => WriteOutcome::All,
-            Some(Part::Stream(_)) if starved => WriteOutcome::Starved,
-            Some(_) => WriteOutcome::Some,
+        let outcome = match self.parts.front() {
+            None => WriteOutcome::Drained,
+            Some(Part::Stream(_)) => WriteOutcome::Starved,
+            Some(_) => WriteOutcome::Partial,
         };
-        Ok((written, sent))
+        Ok((outcome, sent))
     }
 
     /// Writes the sendable data to the socket, if there is any, and returns how much the socket accepted.
-    fn offer(&self, mut stream: &SharedStream) -> Option<io::Result<usize>> {
+    fn write_to_socket(&self, mut stream: &SharedStream) -> Option<io::Result<usize>> {
         let ahead = self.parts.iter().take_while(|part| !matches!(part, Part::Stream(_)));
         let mut ready = ahead.filter_map(|part| match part {
             Part::Run { bytes, sent, .. } => Some(&bytes[*sent..]),
@@ -217,15 +213,15 @@ impl Outbox {
         Some(stream.write_vectored(&slices))
     }
 
-    /// Consumes marks at the head of the queue and fetches pieces from a stream there. Returns whether that stream has no piece
-    /// ready.
-    fn pull(&mut self, done: &mut Vec<Zxid>) -> Result<bool, WriteError> {
+    /// Consumes marks at the head of the queue, and fetches the next piece of a stream there. Afterwards a
+    /// stream is at the head only if it has no piece ready.
+    fn prepare_head(&mut self, passed_marks: &mut Vec<Zxid>) -> Result<(), WriteError> {
         while let Some(part) = self.parts.front_mut() {
             match part {
-                Part::Run { bytes, sent, .. } if *sent < bytes.len() => return Ok(false),
-                Part::Shared(bytes) if !bytes.is_empty() => return Ok(false),
+                Part::Run { bytes, sent, .. } if *sent < bytes.len() => return Ok(()),
+                Part::Shared(bytes) if !bytes.is_empty() => return Ok(()),
                 Part::Run { .. } | Part::Shared(_) => {}
-                Part::Mark(through) => done.push(*through),
+                Part::Mark(through) => passed_marks.push(*through),
                 Part::Sample(queued) => self.samples.push(*queued),
                 Part::Stream(stream) => match stream.next().map_err(WriteError::Source)? {
                     Produced::Piece(piece) => {
@@ -233,17 +229,16 @@ impl Outbox {
                         self.parts.push_front(Part::Shared(piece));
                         continue;
                     }
-                    Produced::NotYet => return Ok(true),
+                    Produced::NotYet => return Ok(()),
                     Produced::End => {}
                 },
             }
             self.parts.pop_front();
         }
-        Ok(false)
+        Ok(())
     }
 
-    /// Removes `sent` bytes from the head of the queue.
-    fn take_sent(&mut self, mut sent: usize, done: &mut Vec<Zxid>) {
+    fn remove_sent(&mut self, mut sent: usize, passed_marks: &mut Vec<Zxid>) {
         // Stream pieces are at the head, before their stream; any bytes counted in `waiting_bytes` come after it.
         let of_pieces = sent.min(self.piece_bytes);
         self.piece_bytes -= of_pieces;
@@ -272,7 +267,7 @@ impl Outbox {
                         return;
                     }
                 }
-                Part::Mark(through) => done.push(*through),
+                Part::Mark(through) => passed_marks.push(*through),
                 Part::Sample(queued) => self.samples.push(*queued),
                 Part::Stream(_) => unreachable!("nothing behind a stream was written"),
             }
@@ -303,7 +298,7 @@ mod tests {
         });
         let before = wire.len();
         wire.extend(waiting.take(count));
-        outbox.take_sent(wire.len() - before, &mut Vec::new());
+        outbox.remove_sent(wire.len() - before, &mut Vec::new());
     }
 
     /// Danger: a heartbeat waits behind bulk data, lands inside a packet, or overtakes UPTODATE or another heartbeat.

@@ -21,7 +21,7 @@ const DIAL_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The server with the smaller id only connects to request a dial back. It repeats that request after this
 /// time at the earliest.
-const ANSWER_PAUSE: Duration = Duration::from_secs(1);
+const DIAL_BACK_WAIT: Duration = Duration::from_secs(1);
 
 /// How long after the first retransmission a connection is replaced. A firewall may have dropped it, and after an outage a new
 /// connection works at once, while an old one waits for its retransmission timer. Votes are sent again on each new connection.
@@ -60,8 +60,7 @@ struct Connection {
     accepts_probes: bool,
     /// The beginning of a message that is not whole yet.
     inbox: Vec<u8>,
-    /// The unsent rest of the message that is being written.
-    out: Bytes,
+    unsent: Bytes,
     wants_write: bool,
 }
 
@@ -70,18 +69,18 @@ pub(super) struct Peer {
     pub(super) id: ServerId,
     /// The peer's configured addresses; empty if it is not in the configuration.
     pub(super) configured: Vec<HostPort>,
-    /// The addresses that the peer announced.
+    /// The addresses in its greeting.
     pub(super) announced: Vec<HostPort>,
     /// The newest notification that has not been written yet.
     pub(super) queued: Option<Bytes>,
     connection: Option<Connection>,
     pub(super) dial: Option<Dial>,
-    /// The time of the next automatic retry.
-    pub(super) retry_at: Option<Instant>,
+    /// `None` while there is a connection or a dial.
+    next_dial_at: Option<Instant>,
     dialled_at: Option<Instant>,
     backoff: Duration,
     state: PeerState,
-    connects: u64,
+    connect_count: u64,
     votes_sent: u64,
 }
 
@@ -109,7 +108,7 @@ impl Peer {
         addresses
     }
 
-    /// Logs a change of the peer's state.
+    /// Logs the new state, if it differs.
     pub(super) fn set_state(&mut self, state: PeerState) {
         if self.state == state {
             return;
@@ -170,11 +169,11 @@ impl Peer {
             received_at: is_accepted.then_some(context.now),
             accepts_probes: false,
             inbox: Vec::new(),
-            out: first.into(),
+            unsent: first.into(),
             wants_write: false,
         });
-        self.connects += 1;
-        self.retry_at = None;
+        self.connect_count += 1;
+        self.next_dial_at = None;
         if is_accepted {
             self.set_state(PeerState::Up(address));
         }
@@ -256,20 +255,20 @@ impl Peer {
     pub(super) fn flush(&mut self, context: &mut LinkContext) -> io::Result<()> {
         let Some(connection) = &mut self.connection else { return Ok(()) };
         loop {
-            if connection.out.is_empty() {
+            if connection.unsent.is_empty() {
                 let Some(message) = self.queued.take() else { break };
                 self.votes_sent += 1;
-                connection.out = message;
+                connection.unsent = message;
             }
-            match (&*connection.stream).write(&connection.out) {
+            match (&*connection.stream).write(&connection.unsent) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(sent) => connection.out.advance(sent),
+                Ok(sent) => connection.unsent.advance(sent),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        let wants_write = !connection.out.is_empty() || connection.stream.push()?;
+        let wants_write = !connection.unsent.is_empty() || connection.stream.push()?;
         if connection.wants_write != wants_write {
             connection.wants_write = wants_write;
             context.poller.change(&connection.stream, connection.token, true, wants_write)?;
@@ -285,7 +284,7 @@ impl Peer {
             return;
         }
         let earliest = self.dialled_at.map_or(now, |at| at + DIAL_PAUSE_MIN).max(now);
-        self.retry_at = Some(self.retry_at.map_or(earliest, |at| at.min(earliest)));
+        self.next_dial_at = Some(self.next_dial_at.map_or(earliest, |at| at.min(earliest)));
     }
 
     /// Called when the peer is known to be alive.
@@ -297,34 +296,31 @@ impl Peer {
     pub(super) fn dial_again(&mut self, context: &LinkContext) {
         // The server with the larger id opens the connection, so the other server waits longer.
         let backoff =
-            if context.options.me > self.id { self.backoff } else { self.backoff.max(ANSWER_PAUSE) };
-        self.retry_at = Some(context.now + backoff);
+            if context.options.me > self.id { self.backoff } else { self.backoff.max(DIAL_BACK_WAIT) };
+        self.next_dial_at = Some(context.now + backoff);
         self.backoff = (self.backoff * 2).min(DIAL_PAUSE_MAX);
     }
 
-    /// Whether a dial should start now. If so, this records the time of that dial.
-    pub(super) fn is_dial_due(&mut self, now: Instant) -> bool {
-        let due = !self.is_up() && self.dial.is_none() && self.retry_at.is_some_and(|at| now >= at);
-        if due {
-            self.dialled_at = Some(now);
-        }
-        due
+    pub(super) fn start_dial(&mut self, dial: Dial, now: Instant) {
+        self.dial = Some(dial);
+        self.dialled_at = Some(now);
+        self.next_dial_at = None;
     }
 
-    /// Whether a dial is running or due. `may_call` is whether a new dial may begin.
-    pub(super) fn needs_advance(&self, now: Instant, may_call: bool) -> bool {
-        self.dial.is_some() || may_call && self.retry_at.is_some_and(|at| now >= at)
+    /// Whether a dial is running or due. None is due until the other servers can reach this one.
+    pub(super) fn needs_advance(&self, context: &LinkContext) -> bool {
+        self.dial.is_some() || context.is_reachable && self.next_dial_at.is_some_and(|at| context.now >= at)
     }
 
-    pub(super) fn next_deadline(&self, may_call: bool) -> Option<Instant> {
-        self.dial.as_ref().map(Dial::next_deadline).or(self.retry_at.filter(|_| may_call))
+    pub(super) fn next_deadline(&self, may_dial: bool) -> Option<Instant> {
+        self.dial.as_ref().map(Dial::next_deadline).or(self.next_dial_at.filter(|_| may_dial))
     }
 
     pub(super) fn metrics(&self) -> PeerMetrics {
         PeerMetrics {
             server: self.id,
             is_up: self.is_up(),
-            connects: self.connects,
+            connects: self.connect_count,
             votes_sent: self.votes_sent,
             error: match &self.state {
                 PeerState::Unknown | PeerState::Up(_) => None,

@@ -23,7 +23,6 @@ const WAIT_SECONDS_MAX: i64 = 86_400;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Token(pub(super) u64);
 
-/// The readiness of a socket.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ready {
     pub(super) token: Token,
@@ -46,7 +45,6 @@ impl Poller {
         Ok(Self { epoll, ready: Vec::with_capacity(READY_MAX), token_next: 0 })
     }
 
-    /// Registers `fd` for these events.
     pub(super) fn add(&mut self, fd: impl AsFd, flags: epoll::EventFlags) -> io::Result<Token> {
         let token = Token(self.token_next);
         self.token_next += 1;
@@ -128,8 +126,12 @@ impl Waker {
         let _ = rustix::io::write(&*self.event, &1_u64.to_ne_bytes());
     }
 
-    /// Clears the eventfd after a wake-up.
     pub(super) fn reset(&self) {
         let _ = rustix::io::read(&*self.event, &mut [0; 8]);
     }
+}
+
+/// Whether a socket is still usable after this error of a read or a write.
+pub(super) fn is_transient(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }

@@ -8,7 +8,7 @@
 
 use super::{
     context::LinkContext,
-    dial::{Dial, DialEvent, DialFailure, hosts_of},
+    dial::{Dial, DialEvent, DialFailure, host_names},
     election::ElectionPort,
     names::LookupResult,
     poller::Token,
@@ -109,7 +109,7 @@ impl Prober {
                 let addresses = learner_addresses(id, None, context);
                 // With `is_knock` the connection is shut down cleanly, which shows whether the certificate
                 // was rejected.
-                let errand = Errand { hosts: hosts_of(&addresses), greeting: Vec::new(), is_knock: true };
+                let errand = Errand { hosts: host_names(&addresses), greeting: Vec::new(), is_knock: true };
                 target.dial = Some(Dial::start(DialOwner::Probe(id), addresses, errand, context));
             }
             if let Some(Err(failure)) = target.dial.as_mut().map(|dial| dial.progress(context)) {

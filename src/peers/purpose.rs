@@ -2,7 +2,6 @@
 
 use zkfast_wire::ServerId;
 
-/// The owner of a connection attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum DialOwner {
     /// The election connection with this peer.

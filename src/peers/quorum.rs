@@ -6,11 +6,11 @@
 use super::{
     authentication::Opened,
     context::{LinkContext, SocketOwner},
-    dial::{Dial, DialEvent, DialFailure, hosts_of},
+    dial::{Dial, DialEvent, DialFailure, host_names},
     inbox::{Decoded, Garbage, Inbox},
     names::LookupResult,
     outbox::{Outbox, WriteError, WriteOutcome},
-    poller::{Ready, Token},
+    poller::{Ready, Token, is_transient},
     purpose::DialOwner,
     snapshot::{FailedSnapshots, SnapshotEnd, SnapshotReader},
     stream::{self, Source},
@@ -40,7 +40,6 @@ use zkfast_wire::{
 };
 use zkfast_zab::{Event, LinkId};
 
-/// Why a link has failed.
 #[derive(Debug, thiserror::Error)]
 enum LinkFailure {
     #[error("the other side closed it")]
@@ -63,7 +62,6 @@ enum LinkFailure {
     Snapshot(String),
 }
 
-/// The kind of data being received.
 enum Incoming {
     Packets,
     /// SNAP was the last packet; the bytes after it are kept for the snapshot reader.
@@ -78,10 +76,8 @@ struct Link {
     address: SocketAddr,
     /// The server that this one dialled; `None` for an incoming connection.
     dialled: Option<ServerId>,
-    /// The server id that the peer claims.
-    introduced: Option<ServerId>,
+    claimed_id: Option<ServerId>,
     up_at: Instant,
-    /// When bytes last arrived.
     received_at: Instant,
     incoming: Incoming,
     inbox: Inbox,
@@ -93,14 +89,13 @@ struct Link {
     is_dirty: bool,
     /// The socket was readable since the last [`QuorumPort::take_receiving`].
     is_receiving: bool,
-    /// The average length of the recent reads.
-    read_bytes: usize,
+    average_read_bytes: usize,
     traffic: Traffic,
 }
 
 impl Link {
     fn server(&self) -> Option<ServerId> {
-        self.dialled.or(self.introduced)
+        self.dialled.or(self.claimed_id)
     }
 
     /// Whether the socket is registered with epoll.
@@ -133,7 +128,7 @@ pub struct LinkQueue {
 
 /// Statistics of a learner's send queue (row O105).
 #[derive(Default)]
-struct Queue {
+struct QueueStats {
     /// Packets left in it, after each attempt to send.
     packets: Histogram,
     /// How long one in [`TIMED_ONE_IN`] packets waited, milliseconds.
@@ -143,10 +138,9 @@ struct Queue {
 #[derive(Default)]
 pub(super) struct QuorumPort {
     links: BTreeMap<LinkId, Link>,
-    next: u64,
+    next_id: u64,
     dial: Option<(ServerId, Dial)>,
-    /// Whether the connection attempt is to an observer master.
-    dials_master: bool,
+    dials_observer_master: bool,
     /// Links with something to write that was not tried yet.
     dirty: Vec<LinkId>,
     /// The learner that last forwarded a request, until it is sent a commit. Its link is flushed first, because a client is
@@ -164,7 +158,7 @@ pub(super) struct QuorumPort {
     has_logged_refusal: bool,
     pub(super) failure_counts: LinkFailureCounts,
     /// Queue statistics of learners that have sent their server id; kept after their links close.
-    queues: BTreeMap<ServerId, Queue>,
+    queues: BTreeMap<ServerId, QueueStats>,
     /// A reused buffer for the transfers that one write completes.
     marks: Vec<Zxid>,
 }
@@ -184,13 +178,13 @@ impl QuorumPort {
         }
         self.has_logged_refusal = false;
         let address = opened.address;
-        if let Err(error) = self.up(opened, None, port, context) {
+        if let Err(error) = self.add_link(opened, None, port, context) {
             log::warn!("a learner at {address} cannot be served: {error}");
         }
     }
 
     /// Turns a connection into a link, and reports it to `zab`.
-    fn up(
+    fn add_link(
         &mut self,
         opened: Opened,
         dialled: Option<ServerId>,
@@ -202,16 +196,16 @@ impl QuorumPort {
             // The link works without these options, but is slower or takes longer to detect a dead peer.
             log::debug!("{address} refuses a socket option: {error}");
         }
-        let id = LinkId(self.next);
+        let id = LinkId(self.next_id);
         let token = context.watch(&stream, SocketOwner::Link(id))?;
-        self.next += 1;
+        self.next_id += 1;
         let direction = if dialled.is_some() { Direction::ToLearner } else { Direction::ToLeader };
         let link = Link {
             stream,
             token,
             address,
             dialled,
-            introduced: None,
+            claimed_id: None,
             up_at: context.now,
             received_at: context.now,
             incoming: Incoming::Packets,
@@ -221,7 +215,7 @@ impl QuorumPort {
             is_paused: false,
             is_dirty: false,
             is_receiving: false,
-            read_bytes: 0,
+            average_read_bytes: 0,
             traffic: Traffic { bytes_received: received.len() as u64, ..Traffic::default() },
         };
         self.links.insert(id, link);
@@ -235,12 +229,12 @@ impl QuorumPort {
 
     /// Connects to a leader, or to a master at `observer_port`; an earlier dial is cancelled.
     pub(super) fn dial(&mut self, leader: ServerId, observer_port: Option<u16>, context: &mut LinkContext) {
-        self.dials_master = observer_port.is_some();
+        self.dials_observer_master = observer_port.is_some();
         if let Some((_, mut dial)) = self.dial.take() {
             dial.cancel(context);
         }
         let hosts = learner_addresses(leader, observer_port, context);
-        let errand = Errand { hosts: hosts_of(&hosts), ..Errand::default() };
+        let errand = Errand { hosts: host_names(&hosts), ..Errand::default() };
         self.dial = Some((leader, Dial::start(DialOwner::Learner, hosts, errand, context)));
     }
 
@@ -250,7 +244,7 @@ impl QuorumPort {
         dial.cancel(context);
         self.dial = None;
         let address = opened.address;
-        if let Err(error) = self.up(opened, Some(leader), Port::Quorum, context) {
+        if let Err(error) = self.add_link(opened, Some(leader), Port::Quorum, context) {
             self.dial_failed(leader, &DialFailure::Connect(address, error.to_string()), context);
         }
     }
@@ -261,7 +255,6 @@ impl QuorumPort {
         }
     }
 
-    /// Advances the connection attempt.
     pub(super) fn advance(&mut self, context: &mut LinkContext) {
         let Some((leader, ref mut dial)) = self.dial else { return };
         if let Err(failure) = dial.progress(context) {
@@ -271,7 +264,7 @@ impl QuorumPort {
 
     fn dial_failed(&mut self, leader: ServerId, failure: &DialFailure, context: &mut LinkContext) {
         self.dial = None;
-        let role = if self.dials_master { "an observer master" } else { "the elected leader" };
+        let role = if self.dials_observer_master { "an observer master" } else { "the elected leader" };
         log::info!("server {leader}, {role}, cannot be reached yet: {failure}");
         context.events.push(Event::DialFailed { leader });
     }
@@ -290,7 +283,7 @@ impl QuorumPort {
             return;
         };
         link.is_receiving = true;
-        let is_in_place = link.read_bytes >= IN_PLACE_BYTES_MIN && !link.stream.is_secure();
+        let is_in_place = link.average_read_bytes >= IN_PLACE_BYTES_MIN && !link.stream.is_secure();
         let read = match is_in_place {
             true => link.inbox.read_in_place(link.stream.socket()),
             false => (&*link.stream).read(&mut context.scratch),
@@ -303,7 +296,7 @@ impl QuorumPort {
         };
         link.received_at = context.now;
         link.traffic.bytes_received += read as u64;
-        link.read_bytes = (7 * link.read_bytes + read) / 8;
+        link.average_read_bytes = (7 * link.average_read_bytes + read) / 8;
         let scratch = std::mem::take(&mut context.scratch);
         self.feed(id, if is_in_place { &[] } else { &scratch[..read] }, context);
         context.scratch = scratch;
@@ -311,7 +304,7 @@ impl QuorumPort {
 
     fn feed(&mut self, id: LinkId, read: &[u8], context: &mut LinkContext) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        let (traffic, introduced, requester) = (&mut link.traffic, &mut link.introduced, &mut self.requester);
+        let (traffic, claimed_id, requester) = (&mut link.traffic, &mut link.claimed_id, &mut self.requester);
         let fed = link.inbox.feed(read, |decoded| {
             let packet = match decoded {
                 Decoded::Packet(packet) => packet,
@@ -327,7 +320,7 @@ impl QuorumPort {
             traffic.packets_received += 1;
             let is_snap = matches!(packet, Packet::Snap { .. });
             match &packet {
-                Packet::LearnerInfo(info) => *introduced = info.server,
+                Packet::LearnerInfo(info) => *claimed_id = info.server,
                 Packet::Request(_) => *requester = Some(id),
                 _ => {}
             }
@@ -335,8 +328,8 @@ impl QuorumPort {
             !is_snap
         });
         match fed {
-            Ok(None) if link.inbox.is_long() => {
-                if let Some((largest, all)) = self.crowding(context.options.kept_bytes_max) {
+            Ok(None) if link.inbox.exceeds_joining_limit() => {
+                if let Some((largest, all)) = self.largest_over_limit(context.options.kept_bytes_max) {
                     self.fail(largest, &LinkFailure::Crowded(all), context);
                 }
             }
@@ -355,18 +348,17 @@ impl QuorumPort {
         self.links.iter_mut().filter_map(|(id, link)| std::mem::take(&mut link.is_receiving).then_some(*id))
     }
 
-    /// Allows the learner to forward client requests from now on.
-    pub(super) fn serve(&mut self, id: LinkId) {
+    pub(super) fn allow_requests(&mut self, id: LinkId) {
         if let Some(link) = self.links.get_mut(&id) {
-            link.inbox.serve();
+            link.inbox.allow_full_size();
         }
     }
 
     /// If incomplete packets use too much memory, returns the learner that uses the most and the total for all learners.
-    fn crowding(&self, kept_bytes_max: usize) -> Option<(LinkId, usize)> {
+    fn largest_over_limit(&self, kept_bytes_max: usize) -> Option<(LinkId, usize)> {
         let learners = || self.links.iter().filter(|(_, link)| link.dialled.is_none());
-        let all = learners().map(|(_, link)| link.inbox.kept_bytes()).sum();
-        let (largest, _) = learners().max_by_key(|(_, link)| link.inbox.kept_bytes())?;
+        let all = learners().map(|(_, link)| link.inbox.partial_bytes()).sum();
+        let (largest, _) = learners().max_by_key(|(_, link)| link.inbox.partial_bytes())?;
         (all > kept_bytes_max).then_some((*largest, all))
     }
 
@@ -384,7 +376,7 @@ impl QuorumPort {
         put(&mut link.outbox);
         let before = link.traffic.packets_sent;
         link.traffic.packets_sent += count;
-        if before / TIMED_ONE_IN != link.traffic.packets_sent / TIMED_ONE_IN && link.introduced.is_some() {
+        if before / TIMED_ONE_IN != link.traffic.packets_sent / TIMED_ONE_IN && link.claimed_id.is_some() {
             link.outbox.put_sample(Instant::now());
         }
         if link.outbox.waiting_bytes() > context.options.queue_bytes_max && !self.overflowed.contains(&id) {
@@ -418,7 +410,7 @@ impl QuorumPort {
     }
 
     /// Handles a wake-up from a thread that has produced data for a link or aborted a transfer.
-    pub(super) fn woken(&mut self, context: &mut LinkContext) {
+    pub(super) fn handle_wake_up(&mut self, context: &mut LinkContext) {
         for id in std::mem::take(&mut self.starved) {
             self.mark_dirty(id);
         }
@@ -471,7 +463,7 @@ impl QuorumPort {
 
     /// Called after COMMITs were queued. A single COMMIT for the learner that forwarded the request is sent at once, so both
     /// servers apply it in parallel. Several COMMITs share a send with the proposals that follow in the same turn.
-    pub(super) fn committed(&mut self, id: LinkId, count: u64, context: &mut LinkContext) {
+    pub(super) fn flush_single_commit(&mut self, id: LinkId, count: u64, context: &mut LinkContext) {
         if self.requester.take_if(|requester| *requester == id).is_some() && count == 1 {
             self.dirty.retain(|dirty| *dirty != id);
             self.flush_link(id, context);
@@ -489,18 +481,18 @@ impl QuorumPort {
             Err(WriteError::Source(error)) => return self.fail(id, &LinkFailure::Transfer(error), context),
         };
         link.traffic.bytes_sent += bytes as u64;
-        if let Some(server) = link.introduced {
+        if let Some(server) = link.claimed_id {
             note_queue(&mut self.queues, server, &mut link.outbox);
         }
         let wants_write = match written {
-            WriteOutcome::Some => true,
+            WriteOutcome::Partial => true,
             WriteOutcome::Starved => {
                 self.starved.insert(id);
                 false
             }
             // A busy link keeps its buffer, which would otherwise grow by copies for every send.
-            WriteOutcome::All if link.read_bytes >= IN_PLACE_BYTES_MIN => false,
-            WriteOutcome::All => {
+            WriteOutcome::Drained if link.average_read_bytes >= IN_PLACE_BYTES_MIN => false,
+            WriteOutcome::Drained => {
                 link.outbox.shrink();
                 false
             }
@@ -541,7 +533,6 @@ impl QuorumPort {
         Some(reader.followed_by(Arc::clone(&link.stream), context.options.snapshot_silence_limit))
     }
 
-    /// Resumes reading packets after a snapshot.
     pub(super) fn resume(&mut self, end: SnapshotEnd, context: &mut LinkContext) {
         let id = end.link();
         let trailing = end.release();
@@ -569,7 +560,7 @@ impl QuorumPort {
     fn fail(&mut self, id: LinkId, failure: &LinkFailure, context: &mut LinkContext) {
         let Some(link) = self.links.get(&id) else { return };
         let remote = link.server().map_or_else(|| "a server".to_owned(), |server| format!("server {server}"));
-        let (address, kept) = (link.address, link.inbox.kept_bytes());
+        let (address, kept) = (link.address, link.inbox.partial_bytes());
         if matches!(failure, LinkFailure::Garbage(garbage) if garbage.is_too_long()) && link.dialled.is_some()
         {
             self.exceeded_limit = Some((id, context.options.packet_bytes_max));
@@ -622,7 +613,7 @@ impl QuorumPort {
     }
 
     pub(super) fn learner_queues(&self) -> Vec<LearnerStatus> {
-        let status = |(server, queue): (&ServerId, &Queue)| LearnerStatus {
+        let status = |(server, queue): (&ServerId, &QueueStats)| LearnerStatus {
             server: *server,
             queued_packets: queue.packets.read(),
             queue_ms: queue.wait_ms.read(),
@@ -664,7 +655,7 @@ pub(super) fn learner_addresses(
         .collect()
 }
 
-fn note_queue(queues: &mut BTreeMap<ServerId, Queue>, server: ServerId, outbox: &mut Outbox) {
+fn note_queue(queues: &mut BTreeMap<ServerId, QueueStats>, server: ServerId, outbox: &mut Outbox) {
     if queues.len() >= limits::LEARNERS_TIMED && !queues.contains_key(&server) {
         outbox.take_samples().for_each(drop);
         return;
@@ -685,11 +676,6 @@ fn set_socket_options(stream: &TcpStream, context: &LinkContext) -> io::Result<(
     socket.set_tcp_user_timeout(Some(context.options.unacknowledged_limit))?;
     // With few packets in flight, the first 6 retransmissions do not back off.
     socket.set_tcp_thin_linear_timeouts(true)
-}
-
-/// Whether a read error is transient, so that the socket is still usable.
-pub(super) fn is_transient(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
 /// Queues one packet; records of its data go by reference.

@@ -68,9 +68,7 @@ pub struct SnapshotReader {
     buffer: Vec<u8>,
     /// The bytes before this offset have been returned to the caller.
     consumed: usize,
-    /// Whether the signature was seen.
     has_signature: bool,
-    /// The last read from the socket failed.
     has_link_failed: bool,
 }
 
@@ -134,12 +132,9 @@ impl SnapshotReader {
         io::Error::new(io::ErrorKind::InvalidData, self.guard.reason.clone())
     }
 
-    /// Reads more from the socket.
-    fn fill(&mut self) -> io::Result<()> {
-        if self.consumed > 0 {
-            self.buffer.drain(..self.consumed);
-            self.consumed = 0;
-        }
+    fn read_from_socket(&mut self) -> io::Result<()> {
+        self.buffer.drain(..self.consumed);
+        self.consumed = 0;
         let before = self.buffer.len();
         self.buffer.resize(before + READ_BYTES, 0);
         let outcome = match &self.guard.stream {
@@ -163,7 +158,7 @@ impl SnapshotReader {
 
     fn read_signature(&mut self) -> io::Result<()> {
         while self.buffer.len() - self.consumed < SIGNATURE_BYTES {
-            self.fill()?;
+            self.read_from_socket()?;
         }
         let signature = &self.buffer[self.consumed..self.consumed + SIGNATURE_BYTES];
         let expected_length = (SNAPSHOT_SIGNATURE.len() as i32).to_be_bytes();
@@ -186,7 +181,7 @@ impl Read for SnapshotReader {
             return Ok(0);
         }
         if self.consumed == self.buffer.len() {
-            self.fill()?;
+            self.read_from_socket()?;
         }
         let available = self.buffer.len() - self.consumed;
         let step = available.min(out.len());

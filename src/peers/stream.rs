@@ -20,7 +20,6 @@ use zkfast_config::limits;
 /// link closes.
 pub type Source = Box<dyn FnMut(&mut Vec<u8>) -> io::Result<bool> + Send>;
 
-/// The output currently available from a stream.
 pub(super) enum Produced {
     Piece(Bytes),
     NotYet,
