@@ -21,7 +21,9 @@ pub(super) struct TurnContext {
     pub(super) sync_limit_ms: u64,
     pub(super) clock: Clock,
     pub(super) counters: Arc<PipelineCounters>,
+    /// The memory measurements that all threads share.
     pub(super) memory: Arc<SharedFacts>,
+    /// The record of closed connections and ended sessions.
     pub(super) departures: Arc<Departures>,
     /// The server's clock at the start of this turn, milliseconds.
     pub(super) now_ms: u64,
@@ -61,7 +63,6 @@ impl TurnContext {
         }
     }
 
-    /// Applies the settings of an ensemble member.
     pub(super) const fn set_member(&mut self, member: &MemberOptions) {
         self.is_member = true;
         self.leader_serves = member.leader_serves;

@@ -8,7 +8,7 @@ use crate::{
     peers::PeerLinks,
     pipeline::{
         Pipeline,
-        fatal::{end_process, or_end},
+        fatal::{end_process, or_exit},
         options::LogDisk,
         owners::Owners,
         peers::{
@@ -17,8 +17,8 @@ use crate::{
         roles::ServingRole,
         sessions::served_clients::send_readers,
         store::{
+            has_vote,
             integrity::{Integrity, MemoryAction},
-            votes,
         },
     },
     runtime::delivery::Delivery,
@@ -51,7 +51,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Carries out the effects of the events that a role has delivered.
     #[inline]
-    pub(in crate::pipeline) fn settle(&mut self) {
+    pub(in crate::pipeline) fn finish_effects(&mut self) {
         if self.owners.store.replication.has_effects() {
             self.run_effects();
             self.deliver_queued();
@@ -65,7 +65,6 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    /// Applies the deferred commits.
     pub(in crate::pipeline) fn apply_committed(&mut self) {
         if let Some(through) = self.owners.store.replication.take_commit() {
             self.role.commit(&mut self.owners, through);
@@ -186,7 +185,7 @@ impl<F: LogDisk> Pipeline<F> {
             // Between a learner's clients and the leader.
             (Effect::Request { link, request }, Some(_)) => match role {
                 ServingRole::Learner(learner) => {
-                    if !learner.with(owners).relay_request(link, request) {
+                    if !learner.forwarder(owners).relay_request(link, request) {
                         self.disconnect(link, EndReason::SessionMoved);
                     }
                 }
@@ -199,17 +198,19 @@ impl<F: LogDisk> Pipeline<F> {
                     store.note_report(context, server, &data);
                 }
                 match role {
-                    ServingRole::Leader(leader) => leader.with(owners).touch_forwarded(link, &data),
-                    ServingRole::Learner(learner) => learner.with(owners).relay_touches(link, &data),
+                    ServingRole::Leader(leader) => leader.orderer(owners).touch_forwarded(link, &data),
+                    ServingRole::Learner(learner) => learner.forwarder(owners).relay_touches(link, &data),
                     _ => {}
                 }
             }
             (Effect::RevalidateAsked { link, session, timeout_ms }, Some(peers)) => {
                 peers.count_revalidation();
                 let valid = match role {
-                    ServingRole::Leader(leader) => leader.with(owners).revalidate(link, session, timeout_ms),
+                    ServingRole::Leader(leader) => {
+                        leader.orderer(owners).revalidate(link, session, timeout_ms)
+                    }
                     ServingRole::Learner(learner) => {
-                        return learner.with(owners).relay_revalidation(link, session, timeout_ms);
+                        return learner.forwarder(owners).relay_revalidation(link, session, timeout_ms);
                     }
                     _ => false,
                 };
@@ -223,7 +224,7 @@ impl<F: LogDisk> Pipeline<F> {
             (Effect::Revalidated { session, valid }, _) => role.revalidated(owners, session, valid),
             (Effect::SyncDone, _) => {
                 if let ServingRole::Learner(learner) = role {
-                    learner.with(owners).synced();
+                    learner.forwarder(owners).synced();
                 }
             }
 
@@ -234,7 +235,6 @@ impl<F: LogDisk> Pipeline<F> {
                     peers.publish_status(owners, role);
                 }
             }
-
             (effect, Some(peers)) => peers.carry_out(owners, effect),
             (effect, None) => {
                 end_process("zab asks a standalone server for a member's effect", format_args!("{effect:?}"))
@@ -242,7 +242,6 @@ impl<F: LogDisk> Pipeline<F> {
         }
     }
 
-    /// Drops the state of a closed link.
     fn forget_link(&mut self, link: LinkId) {
         if let ServingRole::Leader(leader) = &mut self.role {
             leader.forget_learner(link);
@@ -270,7 +269,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// before that learner receives UPTODATE.
     pub(in crate::pipeline) fn flush_links(&mut self) {
         // A new quota counts its whole subtree, which must not be mistaken for a dead server.
-        if self.owners.store.state.take_recount() && self.role.is_leader() {
+        if self.owners.store.state.take_has_new_quota() && self.role.is_leader() {
             self.step(Event::LongWork { zxid: self.owners.store.state.last_ordered() });
         }
         self.with_peers(|peers, owners, role| {
@@ -303,7 +302,7 @@ impl<F: LogDisk> Pipeline<F> {
         if let Some(departure) = departure {
             self.depart(departure);
         }
-        if self.with_peers(|peers, _, _| peers.has_left()) {
+        if self.with_peers(|peers, _, _| peers.has_left_for_memory()) {
             self.end_suspension("this server is short of memory");
         }
     }
@@ -311,7 +310,7 @@ impl<F: LogDisk> Pipeline<F> {
     #[cold]
     fn depart(&mut self, departure: Departure) {
         let Owners { context, store, .. } = &mut self.owners;
-        let is_voter = votes(&store.replication, context.options.server_id);
+        let is_voter = has_vote(&store.replication, context.options.server_id);
         if is_voter {
             store.replication.hint(context, Hint::StayOut);
         }
@@ -380,14 +379,15 @@ impl<F: LogDisk> Pipeline<F> {
         self.hand_over_if_slow();
         self.serve_handover_requests();
         self.with_peers(|peers, owners, _| peers.watch_health(owners));
-        self.settle();
+        self.finish_effects();
         self.with_peers(|peers, owners, role| {
             peers.store_proof_if_due(owners, role.is_established());
-            let is_looking = owners.store.replication.node().role() == Role::Looking;
-            if let Some(waited_ms) = peers.is_read_only_due(&owners.context, is_looking)
+            let node = owners.store.replication.node();
+            // A voter that has left for lack of memory serves no reads while the others are a quorum.
+            if let Some(waited_ms) = peers.is_read_only_due(&owners.context, node.role() == Role::Looking)
                 && !matches!(role, ServingRole::ReadOnly)
-                && owners.store.replication.node().data().may_serve_reads()
-                && !(peers.has_left() && owners.store.replication.node().ensemble().are_others_a_quorum())
+                && node.data().may_serve_reads()
+                && !(peers.has_left_for_memory() && node.ensemble().are_others_a_quorum())
             {
                 role.serve_reads(owners, waited_ms);
                 peers.publish_status(owners, role);
@@ -439,7 +439,7 @@ impl<F: LogDisk> Pipeline<F> {
         let is_behind = log.backlog_bytes() > context.budget.unwritten_bytes()
             || clients.fanout.is_lagging
             || store.state.pause().is_some() && !peers.is_finishing_snapshot();
-        // This includes a learner that synchronizes and does not serve yet.
+        // A learner that is behind reads nothing more from its leader, even before it serves.
         if is_behind
             && (self.role.is_learner()
                 || matches!(store.replication.node().role(), Role::Following { .. } | Role::Observing { .. }))
@@ -459,7 +459,7 @@ impl<F: LogDisk> Pipeline<F> {
         {
             let interception = self.with_peers(|peers, owners, role| {
                 peers.inspect(owners, role, &mut event);
-                if let Some(zxid) = peers.history.near_from(&owners.context, &event) {
+                if let Some(zxid) = peers.history.live_traffic_from(&owners.context, &event) {
                     owners.store.replication.hint(&owners.context, Hint::NearFrom(zxid));
                 }
                 peers.intercept(owners, role, &event)
@@ -532,7 +532,7 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     fn hand_over_if_slow(&mut self) {
-        let reason = self.with_peers(|peers, owners, _| peers.slow.reason_to_hand_over(owners));
+        let reason = self.with_peers(|peers, owners, _| peers.slow_leader.reason_to_hand_over(owners));
         if let Some(part) = reason {
             log::warn!(
                 target: "zkfast::pipeline::member",
@@ -631,7 +631,7 @@ impl<F: LogDisk> Pipeline<F> {
         match rebuild {
             Ok(rebuild) => {
                 free_tree(&mut store.state, &mut clients.fanout, config.clone());
-                store.state.replace(or_end("the tree cannot be rebuilt", rebuild.load(config.clone())));
+                store.state.replace(or_exit("the tree cannot be rebuilt", rebuild.load(config.clone())));
                 send_readers(&mut store.state, &mut clients.fanout, Delivery::Tree);
                 context.counters.data_repairs.increment();
             }

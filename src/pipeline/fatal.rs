@@ -14,7 +14,6 @@ pub(super) fn end_process(failure: &str, cause: impl fmt::Display) -> ! {
     std::process::exit(1);
 }
 
-/// Returns the value, or ends the process with `failure` and the error.
-pub(super) fn or_end<T, E: fmt::Display>(failure: &str, outcome: Result<T, E>) -> T {
+pub(super) fn or_exit<T, E: fmt::Display>(failure: &str, outcome: Result<T, E>) -> T {
     outcome.unwrap_or_else(|error| end_process(failure, error))
 }

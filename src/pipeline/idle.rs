@@ -78,7 +78,7 @@ impl<F: LogDisk> Pipeline<F> {
         }
         if has_ticked {
             self.owners.context.read_clocks();
-            self.settle();
+            self.finish_effects();
             self.check_member();
         }
     }

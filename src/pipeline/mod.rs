@@ -102,7 +102,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.set_budget(cfg.memory_limit.budget());
         self.owners.store.state.limit_ephemerals(cfg.protection.client_limits.ephemerals);
         if let Some(peers) = &mut self.peers {
-            peers.follow_budget(&self.owners.context, &mut self.owners.store.replication);
+            peers.apply_budget(&self.owners.context, &mut self.owners.store.replication);
         }
     }
 

@@ -151,12 +151,10 @@ impl PauseTimer {
     /// for that turn's pause, so a long pause shows while it lasts.
     #[inline]
     pub(super) fn note(&mut self, pause: Option<Pause>, counters: &PipelineCounters, now_ms: u64) {
-        if let Some((last, since_ms)) = self.running.take() {
+        if let Some((last, since_ms)) = self.running {
             counters.write_pauses.add(last as usize, now_ms - since_ms);
         }
-        if let Some(pause) = pause {
-            self.running = Some((pause, now_ms));
-        }
+        self.running = pause.map(|pause| (pause, now_ms));
     }
 }
 

@@ -135,7 +135,6 @@ impl<T> Handoff<T> {
     }
 }
 
-/// The state of the thread that runs the turns.
 struct LoopState {
     pipeline: Pipeline,
     bell: WakeSource,

@@ -29,7 +29,7 @@ use super::{
     options::{LogDisk, StopFlag},
     owners::Owners,
     pause::{Pause, PauseTimer},
-    peers::{storable, store_committed},
+    peers::{committed_to_store, store_committed},
     replication::admission::{GROUPED_BODY_BYTES_MAX, list_bytes, work_of},
     roles::ServingRole,
 };
@@ -306,8 +306,8 @@ impl<F: LogDisk> Pipeline<F> {
             self.owners.clients.sessions.begin_expiry(self.owners.context.clock.now_ms());
         }
         if let ServingRole::Learner(learner) = &mut self.role {
-            learner.with(&mut self.owners).sync_writes();
-            self.settle();
+            learner.forwarder(&mut self.owners).sync_writes();
+            self.finish_effects();
         }
         let Self { owners, role, peers, .. } = self;
         if owners.clients.local.is_some() && role.take_all_touches(owners) {
@@ -318,7 +318,7 @@ impl<F: LogDisk> Pipeline<F> {
             peers.publish_status(owners, role);
         }
         owners.store.state.publish_metrics();
-        if role.is_established() && owners.store.state.snapshots.is_due_again() {
+        if role.is_established() && owners.store.state.snapshots.is_retry_due() {
             owners.store.state.take_snapshot();
         }
         owners.store.state.report_refusals(owners.context.now_ms);
@@ -336,6 +336,7 @@ impl<F: LogDisk> Pipeline<F> {
         files.needed_log.set_only_voter(owners.store.replication.node().ensemble().is_only_voter());
         files.poll(&mut owners.log, &mut owners.store.state, role.is_established(), now_ms);
         let node = owners.store.replication.node();
+        // The purge position must not pass a transaction that is not yet committed, applied and durable.
         let committed = owners.store.state.snapshots.newest().unwrap_or(Zxid::ZERO).max(node.data().proven());
         let settled = committed.min(owners.store.state.last_applied()).min(owners.log.durable());
         let floor = owners.log.files().deleted_through.min(settled);
@@ -356,7 +357,7 @@ impl<F: LogDisk> Pipeline<F> {
         let Owners { context, log, store, .. } = owners;
         if role.is_leader() {
             let node = store.replication.node();
-            peers.slow.time_disk([node.appended(), node.committed(), log.durable()], context.now_ms);
+            peers.slow_leader.time_disk([node.appended(), node.committed(), log.durable()], context.now_ms);
         }
         peers.history.trim(log.durable().min(store.state.last_applied()), context.budget.history_bytes());
         Ok(())
@@ -419,7 +420,7 @@ impl<F: LogDisk> Pipeline<F> {
         let mut work_left = limits::SUBMITS_PER_TURN;
         // Requests held from the last epoch precede those in the lanes.
         while work_left > 0 && !self.is_paused() && self.role.submit_held(&mut self.owners) {
-            self.settle();
+            self.finish_effects();
             work_left -= 1;
         }
         if !self.owners.clients.held.is_empty() {
@@ -482,7 +483,7 @@ impl<F: LogDisk> Pipeline<F> {
             _ => None,
         }));
         for slot in &mut group {
-            if !self.role.submit_usual(&mut self.owners, core, slot, |link, request| {
+            if !self.role.submit_fast(&mut self.owners, core, slot, |link, request| {
                 self.peers.as_mut().expect("only a member has links").links.send_request(link, request);
             }) {
                 self.propose_batch();
@@ -498,7 +499,7 @@ impl<F: LogDisk> Pipeline<F> {
     #[inline]
     pub(super) fn submit(&mut self, core: usize, submission: Submission) {
         self.role.submit(&mut self.owners, core, submission);
-        self.settle();
+        self.finish_effects();
     }
 
     /// Orders a bounded amount of the learners' requests. Returns whether there were any.
@@ -512,7 +513,7 @@ impl<F: LogDisk> Pipeline<F> {
                 self.propose_batch();
                 work += more;
             } else if let Some(more) = leader.order_next_forwarded(&mut self.owners) {
-                self.settle();
+                self.finish_effects();
                 work += more;
             } else {
                 break;
@@ -536,7 +537,7 @@ impl<F: LogDisk> Pipeline<F> {
             && let ServingRole::Leader(leader) = &self.role
             && let Some(more) = leader.expire_next(&mut self.owners)
         {
-            self.settle();
+            self.finish_effects();
             work += more;
         }
         work > 0
@@ -547,7 +548,7 @@ impl<F: LogDisk> Pipeline<F> {
     fn reap(&mut self) -> bool {
         let wall_ms = self.owners.context.wall_ms;
         if !self.role.is_leader()
-            || !self.reaper.is_at_work(wall_ms)
+            || !self.reaper.begin_round_if_due(wall_ms)
             || self.is_paused()
             || self.owners.log.is_disk_full()
         {
@@ -566,7 +567,7 @@ impl<F: LogDisk> Pipeline<F> {
                 && let Some(path) = self.reaper.take_due(self.owners.store.state.tree(), wall_ms)
             {
                 leader.reap(&self.owners.context, &mut self.owners.store, &path);
-                self.settle();
+                self.finish_effects();
                 has_work = true;
             }
         }
@@ -750,10 +751,10 @@ impl<F: LogDisk> Pipeline<F> {
         if let Some(peers) = peers {
             peers.close(&owners.context, &owners.store.replication, owners.log.durable());
         }
-        owners.log.settle()?;
+        owners.log.await_flushes()?;
         // The committed zxid is stored after the flush, because a start treats a log that ends before it as
         // damaged. A standalone server stores it too: it may join an ensemble later.
-        if let committed @ Zxid(1..) = storable(&owners.store.replication, owners.log.durable()) {
+        if let committed @ Zxid(1..) = committed_to_store(&owners.store.replication, owners.log.durable()) {
             store_committed(&owners.context.options.dirs.snapshots, committed);
         }
         files.check_now(&mut owners.log, &mut owners.store.state);

@@ -48,7 +48,6 @@ impl LogFiles {
         self.deleted_through = removed.map(|(_, last)| last).fold(self.deleted_through, Zxid::max);
     }
 
-    /// The number of files that have transactions after `zxid`.
     pub(in crate::pipeline) fn count_after(&self, zxid: Zxid) -> usize {
         self.spans.iter().rev().take_while(|(_, last)| *last > zxid).count()
     }

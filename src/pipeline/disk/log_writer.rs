@@ -10,7 +10,7 @@
 use super::log_files::LogFiles;
 use crate::{
     metrics::PipelineCounters,
-    pipeline::{context::TurnContext, fatal::or_end, options::LogDisk, pause::Pause},
+    pipeline::{context::TurnContext, fatal::or_exit, options::LogDisk, pause::Pause},
 };
 use bytes::Bytes;
 use std::{collections::VecDeque, os::fd::RawFd, sync::Arc};
@@ -68,7 +68,6 @@ impl ReserveWatch {
 /// Owns the log and the records on their way into it.
 pub(in crate::pipeline) struct LogWriter<F: LogDisk> {
     log: TxnLog<F>,
-    /// Records that did not fit into the log's buffer, oldest first.
     backlog: VecDeque<(Zxid, Bytes)>,
     backlog_bytes: usize,
     reserve: ReserveWatch,
@@ -131,7 +130,6 @@ impl<F: LogDisk> LogWriter<F> {
         }
     }
 
-    /// Appends as much of the backlog as fits now.
     pub(in crate::pipeline) fn append_backlog(&mut self) {
         while let Some((zxid, record)) = self.backlog.pop_front_if(|(_, record)| self.log.room(record.len()))
         {
@@ -208,7 +206,7 @@ impl<F: LogDisk> LogWriter<F> {
         &self.log
     }
 
-    pub(in crate::pipeline) fn left_on_full_disk(&self) -> Option<u64> {
+    pub(in crate::pipeline) fn free_bytes_on_full_disk(&self) -> Option<u64> {
         // Records that wait for space get it first.
         self.log.left_on_full_disk().filter(|_| !self.is_starved())
     }
@@ -238,7 +236,6 @@ impl<F: LogDisk> LogWriter<F> {
         self.backlog_bytes
     }
 
-    /// The pause that the log requires.
     #[inline]
     pub(in crate::pipeline) fn pause(&self, context: &TurnContext) -> Option<Pause> {
         if self.has_backlog() && (!context.is_member || self.backlog_bytes > context.budget.unwritten_bytes())
@@ -367,25 +364,24 @@ impl<F: LogDisk> LogWriter<F> {
     pub(in crate::pipeline) fn shut(&mut self) {
         loop {
             self.append_backlog();
-            or_end("the transaction log failed", self.log.flush());
-            or_end("the transaction log failed", self.log.settle());
+            or_exit("the transaction log failed", self.log.flush());
+            or_exit("the transaction log failed", self.log.settle());
             if self.backlog.is_empty() {
                 break;
             }
         }
-        or_end("the transaction log failed", F::shut(&mut self.log, &self.dirs));
+        or_exit("the transaction log failed", F::shut(&mut self.log, &self.dirs));
     }
 
     /// Continues the log at `last` after [`shut`](Self::shut). Each finished write signals the eventfd
     /// `wake`.
     pub(in crate::pipeline) fn reopen(&mut self, config: LogConfig, last: Zxid, wake: RawFd) {
         self.files().truncate(last);
-        or_end("the transaction log cannot be reopened", F::reopen(&mut self.log, config, last, wake));
+        or_exit("the transaction log cannot be reopened", F::reopen(&mut self.log, config, last, wake));
         assert!(self.log.appended() == last && self.log.durable() == last);
     }
 
-    /// Waits for the flushes in flight.
-    pub(in crate::pipeline) fn settle(&mut self) -> Result<(), LogFailure> {
+    pub(in crate::pipeline) fn await_flushes(&mut self) -> Result<(), LogFailure> {
         self.log.settle().map(drop)
     }
 
@@ -393,7 +389,6 @@ impl<F: LogDisk> LogWriter<F> {
         self.log.close()
     }
 
-    /// Asserts the invariants that hold between turns.
     pub(in crate::pipeline) fn check(&self) {
         assert!(self.log.durable() <= self.log.appended());
         assert!(self.backlog.front().is_none_or(|(zxid, _)| *zxid > self.log.appended()));

@@ -16,7 +16,6 @@ use std::{fs::File, io, path::Path};
 use zkfast_storage::{DataDirs, data_dirs::sync_names, needed_log};
 use zkfast_wire::Zxid;
 
-/// The stored value, and the thread that writes it.
 pub(in crate::pipeline) struct NeededLog {
     dirs: DataDirs,
     worker: Worker,
@@ -87,7 +86,6 @@ fn flush_logs(dirs: &DataDirs, needed: Zxid) -> io::Result<()> {
     sync_names(&dirs.logs)
 }
 
-/// Writes the file, and logs a failure.
 pub(crate) fn store_needed_log(directory: &Path, first: Zxid) {
     if let Err(error) = needed_log::write(directory, first) {
         log::warn!(

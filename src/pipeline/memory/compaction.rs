@@ -74,8 +74,8 @@ impl Usage {
     /// The slack: by how much the free memory may grow before a run begins.
     pub(in crate::pipeline) fn slack(self, budget: MemoryBudget) -> u64 {
         let limit = budget.limit_bytes().unwrap_or(u64::MAX);
-        // The heap's free memory may fill the space up to the first mark.
-        let space = (mark(Mark::Return, budget) + self.free).saturating_sub(self.resident);
+        // The heap's free memory may fill the space up to `Mark::Return`.
+        let space = (mark_bytes(Mark::Return, budget) + self.free).saturating_sub(self.resident);
         (self.tree / 2).max(SLACK_BYTES).min(space).max((limit / 32).min(SLACK_BYTES))
     }
 
@@ -86,12 +86,12 @@ impl Usage {
 
     /// How free memory is returned. Huge pages are split only near the memory limit. A small server has none.
     pub(in crate::pipeline) fn release(self, budget: MemoryBudget) -> Release {
-        let is_needed = self.resident >= mark(Mark::Return, budget) && self.free >= self.gain_min(budget);
+        let is_needed =
+            self.resident >= mark_bytes(Mark::Return, budget) && self.free >= self.gain_min(budget);
         if is_needed || memory::is_small(budget.limit_bytes()) { Release::Pages } else { Release::Regions }
     }
 }
 
-/// A series of passes in progress.
 #[derive(Debug, Default)]
 struct Run {
     /// The number of passes, including the current one.
@@ -143,7 +143,8 @@ impl Compactor {
         self.least_free = self.least_free.min(usage.free - usage.acl_gaps);
         let free = usage.free - self.least_free;
         let slack = Usage { free, ..usage }.slack(budget);
-        let is_tight = usage.resident + usage.reserved >= mark(Mark::Borrow, budget);
+        // Near the limit, a run also follows writes of twice the slack, however little is free.
+        let is_tight = usage.resident + usage.reserved >= mark_bytes(Mark::Borrow, budget);
         free > slack || is_tight && applied_bytes - self.applied_bytes >= 2 * slack
     }
 
@@ -215,11 +216,12 @@ impl Compactor {
 fn outside_heap_max(usage: Usage, budget: MemoryBudget, acl_bytes: u64) -> Option<u64> {
     let room = budget.limit_bytes()?.saturating_sub(usage.resident);
     // Repeated passes must not fill the memory themselves, which would refuse writes.
-    let borrowed = mark(Mark::Borrow, budget).saturating_sub(usage.resident);
+    let borrowed = mark_bytes(Mark::Borrow, budget).saturating_sub(usage.resident);
     (acl_bytes > room / 2).then_some(usage.outside_heap + borrowed / 8)
 }
 
-fn mark(mark: Mark, budget: MemoryBudget) -> u64 {
+/// The size of the process at a [`Mark`]: `Return` is 75 % of the memory limit, and `Borrow` is 85 %.
+fn mark_bytes(mark: Mark, budget: MemoryBudget) -> u64 {
     mark.of(budget.limit_bytes().unwrap_or(u64::MAX))
 }
 
@@ -247,7 +249,7 @@ pub(crate) fn compact_during_replays(budget: MemoryBudget) {
     zkfast_storage::upkeep::install(move |tree| {
         let resident = process.resident_bytes();
         LEAST_RESIDENT.set(LEAST_RESIDENT.get().min(resident));
-        if resident < mark(Mark::Return, budget).max(LEAST_RESIDENT.get() + limit / 64) {
+        if resident < mark_bytes(Mark::Return, budget).max(LEAST_RESIDENT.get() + limit / 64) {
             return;
         }
         for _ in 0..PASSES_MAX {

@@ -21,7 +21,6 @@ use zkfast_config::MemoryBudget;
 use zkfast_tree::Tree;
 use zkfast_wire::{ErrorCode, Request, ServerId, extension::MemoryReport};
 
-/// The error code of a refused write.
 pub(in crate::pipeline) const REFUSAL: ErrorCode = WriteRefusal::FullTree.code();
 
 /// The longest value of a znode that counts as a lock.
@@ -41,7 +40,6 @@ pub(in crate::pipeline) enum MemoryRole {
     Observes,
 }
 
-/// Owns the decision which writes are refused.
 #[derive(Debug)]
 pub(in crate::pipeline) struct MemoryGuard {
     me: ServerId,

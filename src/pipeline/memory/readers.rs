@@ -41,7 +41,6 @@ pub(in crate::pipeline) const fn kept_for_changes(record_bytes: usize, changes: 
     (2 * record_bytes + size_of::<Step>() + changes * (size_of::<Change>() + 100)) as u64
 }
 
-/// The brake, applied to the pinned readers of a tree.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct PinnedReaders {
     pub(in crate::pipeline) brake: Brake,

@@ -6,7 +6,7 @@
 //! | case | at most |
 //! |---|---|
 //! | The process beside the tree has grown by more than the slack. | once a second, unless memory is short |
-//! | Memory is short: the process has reached the mark `Return`. | for 5 % of the time |
+//! | Memory is short: the process has reached 75 % of its limit. | for 5 % of the time |
 //! | The tree has lost 1/8 of its size, and that is freed. | twice: a reader may delay a part of it |
 //! | The writes have stopped for 1 s. | once for each 16 MiB of writes |
 //! | A pass of [compaction](super::compaction) has ended. | |
@@ -62,8 +62,7 @@ const MEASURE_MS: u64 = 250;
 const BRAKED_MEASURE_MS: u64 = 20;
 
 /// Times are milliseconds of the server's clock. `applied_bytes` is always the sum of
-/// [`kept_bytes`](super::readers::kept_bytes) since the start, and `is_settled` means that no transaction is
-/// pending.
+/// [`kept_bytes`](super::readers::kept_bytes) since the start.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct Reclaimer {
     next_idle_work_ms: u64,
@@ -123,7 +122,7 @@ impl Reclaimer {
         context: &TurnContext,
         tree: &mut Tree,
         applied_bytes: u64,
-        is_settled: bool,
+        is_all_applied: bool,
     ) -> bool {
         if self.compactor.is_running() || self.releasing.is_some() {
             self.compact(context, tree, applied_bytes, false);
@@ -131,13 +130,13 @@ impl Reclaimer {
         let (at_ms, at_bytes) = self.next_measurement;
         let is_due = context.now_ms >= at_ms || applied_bytes >= at_bytes;
         if is_due {
-            self.measure(context, tree, applied_bytes, is_settled);
+            self.measure(context, tree, applied_bytes, is_all_applied);
         }
         is_due
     }
 
     #[cold]
-    fn measure(&mut self, context: &TurnContext, tree: &mut Tree, applied_bytes: u64, is_settled: bool) {
+    fn measure(&mut self, context: &TurnContext, tree: &mut Tree, applied_bytes: u64, is_all_applied: bool) {
         let (budget, now_ms) = (context.budget, context.now_ms);
         context.counters.memory.pinned_bytes.set(tree.pins().map(|pin| pin.retained_bytes()).sum());
         // This thread has allocated the records, and the client cores have freed them.
@@ -147,7 +146,7 @@ impl Reclaimer {
             self.returns_due = self.returns_due.saturating_sub(1);
             let begun_ns = context.clock.now_ns();
             tree.reclaim(STEPS_BEFORE_RETURN);
-            return_memory(tree, is_settled);
+            return_memory(tree, is_all_applied);
             let took_ns = context.clock.now_ns() - begun_ns;
             self.next_return_ms = context.clock.now_ms() + took_ns * RETURN_TIME_DIVISOR / 1_000_000;
             self.begin_release(tree, usage.release(budget));
@@ -248,11 +247,11 @@ impl Reclaimer {
     }
 
     /// Frees old versions in an idle turn. Returns whether more can be freed at once.
-    pub(in crate::pipeline) fn work(
+    pub(in crate::pipeline) fn free_when_idle(
         &mut self,
         tree: &mut Tree,
         applied_bytes: u64,
-        is_settled: bool,
+        is_all_applied: bool,
         now_ms: u64,
     ) -> bool {
         if now_ms < self.next_idle_work_ms {
@@ -272,7 +271,7 @@ impl Reclaimer {
         } else if self.freed_bytes >= NO_WRITES_BYTES_MIN && now_ms >= self.active_ms + NO_WRITES_MS {
             self.freed_bytes = 0;
             self.have_writes_stopped = true;
-            return_memory(tree, is_settled);
+            return_memory(tree, is_all_applied);
         }
         self.next_idle_work_ms = now_ms + IDLE_RETRY_MS;
         false
@@ -293,8 +292,8 @@ fn closing_bytes(tree: &Tree) -> u64 {
 }
 
 /// Returns the free memory of all threads' allocators to the kernel.
-fn return_memory(tree: &mut Tree, is_settled: bool) {
-    if is_settled {
+fn return_memory(tree: &mut Tree, is_all_applied: bool) {
+    if is_all_applied {
         // The tables of prepared changes never shrink by themselves.
         tree.discard_pending();
     }
@@ -317,11 +316,12 @@ mod tests {
             write_record(&mut tree, zxid(counter), &counter.to_string());
         }
         assert!(
-            !reclaimer.work(&mut tree, 0, true, 0) && tree.waiting_count() >= WRITES - 1,
+            !reclaimer.free_when_idle(&mut tree, 0, true, 0) && tree.waiting_count() >= WRITES - 1,
             "the reader needs them"
         );
         drop(reader);
-        let turns = (0..WRITES).take_while(|_| reclaimer.work(&mut tree, 0, true, IDLE_RETRY_MS)).count();
+        let turns =
+            (0..WRITES).take_while(|_| reclaimer.free_when_idle(&mut tree, 0, true, IDLE_RETRY_MS)).count();
         assert!(turns >= WRITES / STEPS_PER_TURN - 1, "{turns} turns");
         assert_eq!(tree.waiting_count(), 0);
     }

@@ -8,7 +8,6 @@ use zkfast_zab::Role;
 /// buffered.
 const CATCH_UP_FLUSH_MS: u64 = 3;
 
-/// Buffered bytes that trigger an immediate write.
 const CATCH_UP_FLUSH_BYTES: u64 = 256 << 10;
 
 /// When a member writes its log, milliseconds of the server's clock.

@@ -28,7 +28,7 @@ use crate::{
         owners::Owners,
         replication::Replication,
         roles::ServingRole,
-        store::votes,
+        store::has_vote,
     },
 };
 use std::collections::BTreeMap;
@@ -84,7 +84,7 @@ fn loadable_bytes_max(context: &TurnContext) -> u64 {
 /// The largest tree that this server installs from a snapshot, in bytes. A voter accepts all that it can
 /// load, because the quorum may need it.
 pub(super) fn installed_bytes_max(context: &TurnContext, replication: &Replication) -> u64 {
-    match votes(replication, context.options.server_id) {
+    match has_vote(replication, context.options.server_id) {
         true => loadable_bytes_max(context),
         false => accepted_bytes_max(context.budget),
     }
@@ -111,13 +111,13 @@ impl<L: PeerLinks> Peers<L> {
     ) -> Option<Departure> {
         let Owners { context, store, clients, .. } = owners;
         let (me, state) = (context.options.server_id, &store.state);
-        let is_voter = votes(&store.replication, me);
+        let is_voter = has_vote(&store.replication, me);
         let can_others_serve = store.replication.node().ensemble().are_others_a_quorum();
         let is_excused = match role.is_leader() {
             true => store.memory.limits.excused.contains(&me),
             false => !is_voter || context.now_ms < self.capacity.excused_until_ms && can_others_serve,
         };
-        store.memory.publish_state(!role.is_leader() && (is_excused || self.has_left()));
+        store.memory.publish_state(!role.is_leader() && (is_excused || self.has_left_for_memory()));
         let must_shed = is_excused && store.memory.are_watches_in_the_way();
         context.memory.pipeline.sheds_watches_ms.set(if must_shed { context.now_ms } else { 0 });
         if must_shed {
@@ -127,6 +127,7 @@ impl<L: PeerLinks> Peers<L> {
             store.replication.hint(context, Hint::ShortOfMemory(is_voter && is_excused));
         }
         if self.is_finishing_snapshot() {
+            // The brake has a credit for as long as the snapshot runs.
             if state.reclaimer.brake().credit().is_some() {
                 store.replication.hint(context, Hint::StayOut);
             } else {
@@ -154,6 +155,7 @@ impl<L: PeerLinks> Peers<L> {
             is_excused || may_be_excused || store.replication.node().upstream().is_credit_ignored();
         let shortage = if state.reclaimer.brake().is_overrun() && is_credit_ignored {
             let is_repeated = std::mem::replace(&mut self.capacity.cancelled_after, newest) == newest;
+            // Only an excused voter leaves, and only if no snapshot was completed since it cancelled one.
             if !(is_repeated && is_excused && is_voter) {
                 readers::cancel_overrun_readers(state.tree());
                 return None;
@@ -164,7 +166,7 @@ impl<L: PeerLinks> Peers<L> {
         } else {
             return None;
         };
-        if role.is_leader() && self.has_left() {
+        if role.is_leader() && self.has_left_for_memory() {
             return None;
         }
         self.note_departure(context, is_voter, shortage, tree_bytes);
@@ -216,8 +218,7 @@ impl<L: PeerLinks> Peers<L> {
         context.registry.set_memory_shortage(shortage);
     }
 
-    /// Whether this voter has left the ensemble for lack of memory.
-    pub(in crate::pipeline) const fn has_left(&self) -> bool {
+    pub(in crate::pipeline) const fn has_left_for_memory(&self) -> bool {
         self.capacity.shortage.is_some()
     }
 
@@ -243,7 +244,7 @@ impl<L: PeerLinks> Peers<L> {
                 Some(MemoryShortage::Tree) => accepted_bytes_max(context.budget),
                 Some(MemoryShortage::Snapshot) => 0,
             };
-            let is_voter = votes(replication, context.options.server_id);
+            let is_voter = has_vote(replication, context.options.server_id);
             let [accepted, loadable] =
                 if is_voter { [accepted, loadable_bytes_max(context)] } else { [u64::MAX; 2] };
             self.links.send(link, &PeerExtension::TreeLimit { accepted, loadable }.packet());
@@ -373,13 +374,11 @@ impl<L: PeerLinks> Peers<L> {
     }
 }
 
-/// The result of [`Peers::intercept`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(in crate::pipeline) enum Interception {
     /// The packet is for `zab`.
     #[default]
     None,
-    /// The packet needs no further handling.
     Handled,
     /// This server must leave.
     Dismissed,

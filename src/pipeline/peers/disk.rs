@@ -54,8 +54,8 @@ impl<T: PartialEq> WriteTimer<T> {
 /// All times are milliseconds of the server's clock.
 #[derive(Debug, Default)]
 pub(super) struct DiskWatch {
-    sync_ms: u64,
-    init_ms: u64,
+    sync_limit_ms: u64,
+    init_limit_ms: u64,
     checked_ms: u64,
     /// A flush is identified by the last durable record, and a write to `dataDir` by its start.
     log: WriteTimer<Zxid>,
@@ -67,8 +67,8 @@ pub(super) struct DiskWatch {
 impl DiskWatch {
     pub(super) fn new(keys: &ProtocolKeys) -> Self {
         Self {
-            sync_ms: keys.tick_ms * keys.sync_limit_ticks,
-            init_ms: keys.tick_ms * keys.init_limit_ticks,
+            sync_limit_ms: keys.tick_ms * keys.sync_limit_ticks,
+            init_limit_ms: keys.tick_ms * keys.init_limit_ticks,
             ..Self::default()
         }
     }
@@ -79,10 +79,10 @@ impl DiskWatch {
         if elapsed_ms < PAUSE_MS_MIN { elapsed_ms } else { 0 }
     }
 
-    /// When a write to `dataDir` counts as hung, if the last epoch took `last_ms`. With syncLimit alone, servers whose
-    /// disks are all slower than that would never establish an epoch.
-    fn data_limit_ms(&self, last_ms: u64) -> u64 {
-        (2 * last_ms).min(self.init_ms).max(self.sync_ms)
+    /// When a write to `dataDir` counts as hung, if the last epoch took `last_write_ms`. With syncLimit
+    /// alone, servers whose disks are all slower than that would never establish an epoch.
+    fn data_limit_ms(&self, last_write_ms: u64) -> u64 {
+        (2 * last_write_ms).min(self.init_limit_ms).max(self.sync_limit_ms)
     }
 
     fn find_fault(&self, is_full: bool, data_fails: bool) -> (DiskState, Option<DiskFault>) {
@@ -118,9 +118,9 @@ impl<L: PeerLinks> Peers<L> {
         };
         let blocked_ms_max = blocked_ms_max.filter(|_| is_blocked);
         let flush = Some(log.durable()).filter(|durable| *durable < store.replication.node().appended());
-        watch.log.note(flush, elapsed_ms, watch.sync_ms.min(blocked_ms_max.unwrap_or(u64::MAX)));
+        watch.log.note(flush, elapsed_ms, watch.sync_limit_ms.min(blocked_ms_max.unwrap_or(u64::MAX)));
         let data_writes = [self.epochs.writing_since_ms(), self.proof.writing_since_ms()];
-        let data_limit_ms = watch.data_limit_ms(self.epochs.last_ms);
+        let data_limit_ms = watch.data_limit_ms(self.epochs.last_write_ms);
         watch.data.note(data_writes.into_iter().flatten().min(), elapsed_ms, data_limit_ms);
 
         let (state, fault) = watch.find_fault(is_full, self.proof.has_failed());
@@ -187,6 +187,9 @@ mod tests {
     #[test]
     fn only_a_slow_last_write_extends_the_limit_of_data_dir() {
         let watch = DiskWatch::new(&ProtocolKeys::default());
-        assert_eq!([3, 6_000, 60_000].map(|last_ms| watch.data_limit_ms(last_ms)), [10_000, 12_000, 20_000]);
+        assert_eq!(
+            [3, 6_000, 60_000].map(|last_write_ms| watch.data_limit_ms(last_write_ms)),
+            [10_000, 12_000, 20_000]
+        );
     }
 }

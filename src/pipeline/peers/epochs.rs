@@ -7,8 +7,8 @@ use super::Peers;
 use crate::{
     peers::PeerLinks,
     pipeline::{
-        context::TurnContext, disk::log_writer::PAUSE_MS_MIN, fatal::or_end, options::LogDisk,
-        owners::Owners, peers::storable,
+        context::TurnContext, disk::log_writer::PAUSE_MS_MIN, fatal::or_exit, options::LogDisk,
+        owners::Owners, peers::committed_to_store,
     },
     runtime::background::BackgroundTasks,
 };
@@ -33,8 +33,7 @@ pub(super) struct EpochWriter {
     queue: VecDeque<(EpochFile, Epoch)>,
     /// The result of the first queued write, and when that write began.
     running: Option<(Receiver<Result<(), EpochError>>, u64)>,
-    /// The duration of the last write.
-    pub(super) last_ms: u64,
+    pub(super) last_write_ms: u64,
 }
 
 impl EpochWriter {
@@ -56,7 +55,7 @@ impl EpochWriter {
         let next = *self.queue.front()?;
         let (result, begun_ms) = self.running.get_or_insert_with(|| start(context, tasks, next));
         match result.recv_timeout(wait) {
-            Ok(written) => or_end("an epoch cannot be stored", written),
+            Ok(written) => or_exit("an epoch cannot be stored", written),
             Err(RecvTimeoutError::Timeout) => return None,
             Err(RecvTimeoutError::Disconnected) => unreachable!("the thread sends its result"),
         }
@@ -67,7 +66,7 @@ impl EpochWriter {
                  affected. Check the disk of dataDir"
             );
         }
-        (self.running, self.last_ms) = (None, elapsed_ms);
+        (self.running, self.last_write_ms) = (None, elapsed_ms);
         self.queue.pop_front()
     }
 }
@@ -101,12 +100,14 @@ impl<L: PeerLinks> Peers<L> {
         let Owners { context, log, store, .. } = owners;
         let health = store.replication.node().data().health();
         if health.condition.is_recovering() {
-            or_end("this member's state cannot be stored", self.health.store(context, health));
+            or_exit("this member's state cannot be stored", self.health.store(context, health));
         } else if self.health.is_recovering_on_disk() {
             // The member has recovered. The old committed zxid would make the next start suspect a loss
             // again.
-            self.proof
-                .store_now(&context.options.dirs.snapshots, storable(&store.replication, log.durable()));
+            self.proof.store_now(
+                &context.options.dirs.snapshots,
+                committed_to_store(&store.replication, log.durable()),
+            );
         }
         self.epochs.queue.push_back((file, epoch));
         self.report_epochs(owners, WAIT);

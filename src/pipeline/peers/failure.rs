@@ -8,7 +8,7 @@
 use super::Peers;
 use crate::{
     peers::PeerLinks,
-    pipeline::{context::TurnContext, replication::Replication, store::votes},
+    pipeline::{context::TurnContext, replication::Replication, store::has_vote},
 };
 use std::{fmt, time::Duration};
 use zkfast_zab::Hint;
@@ -59,7 +59,7 @@ pub(in crate::pipeline) fn back_off(
 ) {
     replication.hint(context, Hint::LocalFailure { transfer_ms: transfer.as_millis() as u64 });
     let pause_ms = replication.node().ensemble().rejoin_at_ms().saturating_sub(context.clock.now_ms());
-    let exception = match votes(replication, context.options.server_id) {
+    let exception = match has_vote(replication, context.options.server_id) {
         true => ", or as soon as the other servers have no quorum",
         false => "",
     };

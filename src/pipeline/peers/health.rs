@@ -19,6 +19,7 @@ pub(in crate::pipeline) struct HealthWatch {
     invites_consent: bool,
     logged_consent_ms: Option<i64>,
     next_check_ms: u64,
+    /// Why the election was blocked at the last check.
     wait: Option<ElectionWait>,
     is_reported: bool,
 }
@@ -29,7 +30,6 @@ pub(crate) fn store_health(directory: &Path, health: Health) -> io::Result<()> {
 }
 
 impl HealthWatch {
-    /// Writes the health to disk if it has changed.
     pub(super) fn store(&mut self, context: &TurnContext, health: Health) -> io::Result<()> {
         if self.stored == Some(health) {
             return Ok(());

@@ -76,7 +76,6 @@ impl Heartbeats {
     }
 }
 
-/// Publishes the lease to the client cores, while a role is established.
 pub(in crate::pipeline) fn publish_lease<F: LogDisk>(owners: &Owners<F>, role: &ServingRole) {
     let injected_fault =
         if role.is_leader() { Mutation::LeaseWithoutQuorum } else { Mutation::LeaseWithoutReceipt };

@@ -50,7 +50,6 @@ pub(in crate::pipeline) struct Latency {
     sync_begun_ms: Option<u64>,
     pub(super) follower_syncs: Spans,
     pub(super) observer_syncs: Spans,
-    /// Learners that are being brought in sync.
     syncing: BTreeMap<LinkId, SyncKind>,
     /// The number of concurrent synchronizations, sampled whenever one begins or ends.
     pub(super) diffs_at_a_time: Histogram,

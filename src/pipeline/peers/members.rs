@@ -28,7 +28,6 @@ fn is_unlisted_observer(server: ServerId, own: &Ensemble, leader_lines: &Ensembl
     own.member(server).is_some_and(|member| member.observer) && others.to_string() == leader_lines.to_string()
 }
 
-/// Logs why this server does not vote, and what to do.
 pub(super) fn explain_abstention(options: &MemberOptions, known: &[u8]) {
     log::error!(
         "the members of the ensemble are not those of this server's configuration, so it would count votes wrongly: it takes \
@@ -39,7 +38,6 @@ pub(super) fn explain_abstention(options: &MemberOptions, known: &[u8]) {
     );
 }
 
-/// Logs what a notice means for the data, and what to do.
 pub(super) fn log_notice(options: &MemberOptions, notice: MembersNotice) {
     const REMEDY: &str = "stop the new servers, move their version-2 directories aside, and start them while the old members are reachable";
     let show = |lines: Ensemble| in_one_line(&lines.without_secure_ports());

@@ -35,7 +35,7 @@ mod tests;
 
 use super::{
     context::TurnContext,
-    fatal::or_end,
+    fatal::or_exit,
     options::{LogDisk, MemberOptions},
     owners::Owners,
     replication::Replication,
@@ -57,7 +57,7 @@ use health::HealthWatch;
 use heartbeats::Heartbeats;
 pub(super) use heartbeats::publish_lease;
 pub(super) use history::catch_up::{ReceivedSnapshot, free_tree};
-pub(super) use history::proof::storable;
+pub(super) use history::proof::committed_to_store;
 use history::{History, catch_up::SnapshotReceiver, divergence::Divergence, proof::Proof};
 use latency::{Latency, SyncKind};
 use slow_leader::SlowLeaderWatch;
@@ -85,13 +85,12 @@ const READ_PAUSE: Duration = Duration::from_millis(5);
 /// The least time without a leader before reads are served (`QuorumPeer.run`), milliseconds.
 const READ_ONLY_AFTER_MS_MIN: u64 = 2000;
 
-/// How the links are read.
 #[derive(Default)]
 struct Polling {
     /// The events that the last turn did not handle. Usually empty, and kept for its allocation.
     received: Vec<Event>,
     /// The pipeline has just slept on the links, so it need not poll them again.
-    is_fresh: bool,
+    has_just_slept: bool,
     /// The links were not read in this turn, so a wait for them would end at once.
     is_paused: bool,
     /// Reads were paused in some turn since the last tick of `zab`.
@@ -110,7 +109,7 @@ pub(super) struct Peers<L> {
     /// With `readonlymode.enabled`: since when this server has been without a leader.
     looking_since_ms: Option<u64>,
     pub(super) history: History,
-    pub(super) receiver: SnapshotReceiver,
+    pub(super) snapshot_receiver: SnapshotReceiver,
     pub(super) divergence: Divergence,
     epochs: EpochWriter,
     proof: Proof,
@@ -120,11 +119,11 @@ pub(super) struct Peers<L> {
     withheld_votes: BTreeMap<ServerId, Notification>,
     capacity: Capacity,
     /// This server has dialled a leader or an observer master since its last election began.
-    is_learning: bool,
+    has_dialled: bool,
     pub(super) heartbeats: Heartbeats,
     disk: DiskWatch,
     space_shortage: Option<SpaceShortage>,
-    pub(super) slow: SlowLeaderWatch,
+    pub(super) slow_leader: SlowLeaderWatch,
     metrics: RoleMetrics,
     pub(super) latency: Latency,
 }
@@ -161,7 +160,6 @@ fn find_invalid(zxid: Zxid, record: &[u8]) -> Option<(Zxid, String)> {
 }
 
 impl<L: PeerLinks> Peers<L> {
-    /// Starts from the recovered log in `options`.
     pub(super) fn new(options: MemberOptions, links: L, doorbell: Doorbell, clock: Clock) -> Self {
         Self {
             links,
@@ -171,7 +169,7 @@ impl<L: PeerLinks> Peers<L> {
             next_tick_ms: 0,
             looking_since_ms: None,
             history: History::new(&options),
-            receiver: SnapshotReceiver::new(),
+            snapshot_receiver: SnapshotReceiver::new(),
             divergence: Divergence::default(),
             epochs: EpochWriter::default(),
             proof: Proof::new(BackgroundTasks::new(clock)),
@@ -179,11 +177,11 @@ impl<L: PeerLinks> Peers<L> {
             batching: Batching::default(),
             withheld_votes: BTreeMap::new(),
             capacity: Capacity::default(),
-            is_learning: false,
+            has_dialled: false,
             heartbeats: Heartbeats::default(),
             disk: DiskWatch::new(&options.config.keys),
             space_shortage: None,
-            slow: SlowLeaderWatch::default(),
+            slow_leader: SlowLeaderWatch::default(),
             metrics: RoleMetrics::new(clock.now_ms()),
             latency: Latency::default(),
             options,
@@ -199,8 +197,8 @@ impl<L: PeerLinks> Peers<L> {
             return received;
         }
         // After a busy turn there was no sleep, so the links are polled without waiting.
-        if !std::mem::take(&mut self.polling.is_fresh) {
-            or_end("the links cannot be waited for", self.links.sleep(Duration::ZERO));
+        if !std::mem::take(&mut self.polling.has_just_slept) {
+            or_exit("the links cannot be waited for", self.links.sleep(Duration::ZERO));
         }
         self.links.receive(&mut received).unwrap_or_else(|error| end_without_links(&error));
         received
@@ -260,14 +258,13 @@ impl<L: PeerLinks> Peers<L> {
             "closing the link to the leader: what it sent as transaction {zxid} {error}. It was not logged; if this repeats, run 'zkfast verify' on the leader"
         );
         // Further invalid packets of this link are the same failure.
-        if std::mem::take(&mut self.is_learning) {
+        if std::mem::take(&mut self.has_dialled) {
             back_off(context, &mut store.replication, format!("transaction {zxid} {error}"), Duration::ZERO);
         }
         self.links.close(*link);
         *event = Event::Down { link: *link };
     }
 
-    /// Records that the links are not read in this turn.
     pub(super) const fn pause_reads(&mut self) {
         (self.polling.is_paused, self.polling.was_paused) = (true, true);
     }
@@ -287,8 +284,8 @@ impl<L: PeerLinks> Peers<L> {
 
     /// Sleeps until a link or the doorbell is ready, for at most `limit`.
     pub(super) fn sleep(&mut self, limit: Duration) {
-        or_end("the links cannot be waited for", self.links.sleep(limit));
-        self.polling.is_fresh = true;
+        or_exit("the links cannot be waited for", self.links.sleep(limit));
+        self.polling.has_just_slept = true;
     }
 
     pub(super) fn disconnect(&mut self, link: LinkId, because: EndReason) {
@@ -300,18 +297,17 @@ impl<L: PeerLinks> Peers<L> {
     /// cause.
     fn explain(&self, because: EndReason) -> String {
         match because {
-            EndReason::NeedsSnapshot | EndReason::CutBelowSnapshot if self.has_left() => {
+            EndReason::NeedsSnapshot | EndReason::CutBelowSnapshot if self.has_left_for_memory() => {
                 "this server is short of memory".to_owned()
             }
             _ => because.to_string(),
         }
     }
 
-    /// Drops the state of a closed link.
     pub(super) fn forget_link(&mut self, link: LinkId) {
         self.metrics.is_stale = true;
         self.latency.end_sync(link);
-        self.receiver.forget(link);
+        self.snapshot_receiver.forget(link);
         self.capacity.forget_link(link);
         self.history.release_log(link);
     }
@@ -386,7 +382,7 @@ impl<L: PeerLinks> Peers<L> {
         role: &ServingRole,
         because: EndReason,
     ) {
-        self.is_learning = false;
+        self.has_dialled = false;
         self.capacity.end_excuse();
         log::info!("looking for a leader: {}", self.explain(because));
         if because == EndReason::HandedOver {
@@ -399,7 +395,7 @@ impl<L: PeerLinks> Peers<L> {
                 owners.store.replication.node().extensions().leader_timeout_ms
             );
         }
-        self.metrics.searches += 1;
+        self.metrics.elections_begun += 1;
         self.publish_status(owners, role);
     }
 
@@ -425,11 +421,11 @@ impl<L: PeerLinks> Peers<L> {
         match effect {
             Effect::SaveEpoch { file, epoch } => self.save_epoch(owners, file, epoch),
             Effect::Dial { leader } => {
-                self.is_learning = true;
+                self.has_dialled = true;
                 self.links.dial(leader);
             }
             Effect::DialMaster { master } => {
-                self.is_learning = true;
+                self.has_dialled = true;
                 self.links.dial_master(master);
             }
             Effect::Close { link, because } => self.disconnect(link, because),
@@ -464,13 +460,13 @@ impl<L: PeerLinks> Peers<L> {
             Effect::SendHistory { link, after, through, committed } => {
                 let started =
                     self.history.send_history(owners, &mut self.links, link, (after, through), committed);
-                self.note_stream(&mut owners.store.replication, link, started);
+                self.close_unless_started(&mut owners.store.replication, link, started);
             }
             Effect::SendSnapshot { link, zxid } => {
                 self.metrics.snapshots_sent += 1;
                 self.latency.begin_sync(link, SyncKind::Snapshot);
                 let started = self.history.send_snapshot(owners, self.tasks, &mut self.links, link, zxid);
-                self.note_stream(&mut owners.store.replication, link, started);
+                self.close_unless_started(&mut owners.store.replication, link, started);
             }
             Effect::Notify { to, notification } => self.notify(owners, to, notification),
             Effect::Refused { leader, theirs, proven } => {
@@ -520,7 +516,7 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     /// Closes the link if the thread for its transfer could not start.
-    fn note_stream(&mut self, replication: &mut Replication, link: LinkId, started: io::Result<()>) {
+    fn close_unless_started(&mut self, replication: &mut Replication, link: LinkId, started: io::Result<()>) {
         if let Err(error) = started {
             log::error!(
                 target: "zkfast::pipeline::peers::history",
@@ -533,8 +529,8 @@ impl<L: PeerLinks> Peers<L> {
     }
 
     /// Resizes the buffers of the links after a reload, which may also have raised the limit.
-    pub(super) fn follow_budget(&mut self, context: &TurnContext, replication: &mut Replication) {
-        if self.has_left() {
+    pub(super) fn apply_budget(&mut self, context: &TurnContext, replication: &mut Replication) {
+        if self.has_left_for_memory() {
             replication.hint(context, Hint::EndPause);
         }
         self.links.set_budget(context.budget, context.counters.frame_bytes_limit.get() as u32);
@@ -556,7 +552,7 @@ impl<L: PeerLinks> Peers<L> {
         drop(self.links);
         while self.epochs.take_written(context, self.tasks, Duration::MAX).is_some() {}
         let _ = self.health.store(context, replication.node().data().health());
-        if let committed @ Zxid(1..) = storable(replication, durable) {
+        if let committed @ Zxid(1..) = committed_to_store(replication, durable) {
             self.proof.store_now(&context.options.dirs.snapshots, committed);
         }
     }

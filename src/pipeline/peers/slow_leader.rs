@@ -45,7 +45,6 @@ pub(in crate::pipeline) struct SlowLeaderWatch {
     durable: Zxid,
     flushed_ms: u64,
     flush_ms: u64,
-    /// The duration of the flush before it.
     earlier_flush_ms: u64,
     /// A score that rises while the disk is slow, and falls twice as fast while it is not.
     slow_ms: u64,
@@ -108,6 +107,7 @@ impl SlowLeaderWatch {
         let part = if self.slow_ms >= SLOW_TIMEOUTS * node.extensions().leader_timeout_ms {
             "log disk"
         } else if now_ms >= self.loaded_until_ms && node.leader().is_slow() {
+            // If this leader or the last one was just found slow, another would do no better.
             let is_repeated = node.leader().was_slow_recently(now_ms);
             store.replication.hint(context, Hint::SlowLeader);
             if is_repeated {

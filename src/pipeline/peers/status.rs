@@ -19,8 +19,7 @@ pub(super) struct RoleMetrics {
     is_looking: bool,
     /// A link has closed, or a learner has advanced in its synchronization, since the status was published.
     pub(super) is_stale: bool,
-    /// The number of elections that this member has begun.
-    pub(super) searches: u64,
+    pub(super) elections_begun: u64,
     elections: Spans,
     elections_won: Spans,
     pub(super) diffs_sent: u64,
@@ -135,7 +134,7 @@ impl<L: PeerLinks> Peers<L> {
                 Role::Observing { leader, .. } => Some(node.upstream().observer_master().unwrap_or(leader)),
                 _ => None,
             },
-            searches: self.metrics.searches,
+            searches: self.metrics.elections_begun,
             elections: self.metrics.elections,
             elections_won: self.metrics.elections_won,
             diffs_sent: self.metrics.diffs_sent,

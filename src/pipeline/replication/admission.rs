@@ -60,7 +60,6 @@ pub(in crate::pipeline) fn list_bytes(tree: &Tree, session: SessionId) -> usize 
     tree.ephemerals_count_of(session) * ENTRY_BYTES / 4
 }
 
-/// Decides whether a leader takes more requests.
 #[derive(Debug)]
 pub(in crate::pipeline) struct WriteAdmission {
     bytes_max: u64,
@@ -110,7 +109,6 @@ impl WriteAdmission {
         self.admitted - self.applied
     }
 
-    /// Whether the bytes in flight have reached their limit.
     pub(in crate::pipeline) const fn is_full(&self) -> bool {
         self.in_flight_bytes() >= self.bytes_max
     }

@@ -73,7 +73,6 @@ impl Replication {
         self.queued.push_back(event);
     }
 
-    /// Queues an event ahead of all queued events.
     pub(super) fn queue_first(&mut self, event: Event) {
         self.queued.push_front(event);
     }
@@ -127,7 +126,6 @@ impl Replication {
         self.deferred_commit.take()
     }
 
-    /// Asserts the invariants that hold between turns.
     pub(super) fn check(&self) {
         self.node.check();
         assert!(self.effects.is_empty(), "every effect is carried out in its turn");

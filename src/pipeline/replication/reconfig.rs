@@ -10,7 +10,6 @@ use zkfast_zab::{Membership, Node, StoredMembers};
 /// Called on the pipeline's thread after the membership is stored, even if it is unchanged.
 pub type MembersListener = Box<dyn FnMut(&StoredMembers) + Send>;
 
-/// Validates and stores membership changes.
 #[derive(Default)]
 pub(in crate::pipeline) struct Reconfiguration {
     rules: ReconfigRules,
@@ -98,7 +97,6 @@ impl Reconfiguration {
     }
 }
 
-/// Formats a configuration for a log line.
 pub(in crate::pipeline) fn in_one_line(ensemble: &impl ToString) -> String {
     ensemble.to_string().replace('\n', ", ")
 }

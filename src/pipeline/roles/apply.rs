@@ -91,14 +91,14 @@ impl ServingRole {
         }
         let applied = store.state.apply_next();
         if let Self::Learner(learner) = self {
-            reply_to = learner.with(owners).claim(&applied, true);
+            reply_to = learner.forwarder(owners).claim(&applied, true);
         }
         let step = owners.clients.step_of(&owners.context, reply_to, applied);
         let closed_session = step.closed_session;
         owners.clients.fanout.add_step(step);
         match (self, closed_session) {
             (Self::Leader(leader), Some(session)) => leader.learners.forget_session(session),
-            (Self::Learner(learner), _) => learner.with(owners).answer_ready(),
+            (Self::Learner(learner), _) => learner.forwarder(owners).answer_ready(),
             (Self::Leader(_) | Self::Suspended(_) | Self::ReadOnly | Self::Idle, _) => {}
         }
     }

@@ -42,7 +42,7 @@ impl LeaderRole {
         if let Some(grace_ms) =
             timeout_ms.and_then(|timeout_ms| self.grace_ms(context, sessions, session, timeout_ms, now_ms))
         {
-            sessions.spare(session, grace_ms, now_ms);
+            sessions.grant_grace(session, grace_ms, now_ms);
             return Some(1);
         }
         if log.lacks_space(0, context.now_ms)
@@ -84,7 +84,7 @@ impl LeaderRole {
         now_ms: u64,
     ) -> Option<i32> {
         let reported_ms = self.learners.owner_reported_ms(session)?;
-        if sessions.spared_ms(session).is_some_and(|spared_ms| reported_ms > spared_ms) {
+        if sessions.grace_since_ms(session).is_some_and(|grace_since_ms| reported_ms > grace_since_ms) {
             // The learner has reported since, without this session.
             return None;
         }

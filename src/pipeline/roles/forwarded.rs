@@ -7,13 +7,20 @@
 use crate::{
     pipeline::{
         replication::admission::ENTRY_BYTES,
-        sessions::requests::{LaterAnswer, PendingRequest, Queued},
+        sessions::requests::{LaterAnswer, PendingRequest},
     },
     runtime::reply_address::ConnectionId,
 };
 use std::collections::{BTreeMap, VecDeque};
 use zkfast_config::limits;
 use zkfast_wire::{OpCode, SessionId, TxnHeader, quorum::ForwardedRequest};
+
+/// A queued answer, and the number of forwarded requests that precede it.
+#[derive(Debug)]
+struct Queued {
+    after: u64,
+    answer: LaterAnswer,
+}
 
 /// A learner's requests in flight. A queue position is the number of requests forwarded earlier.
 #[derive(Debug, Default)]
@@ -58,12 +65,10 @@ impl Forwarded {
         self.requests.len() + self.syncs.len()
     }
 
-    /// Whether no request or sync waits for the leader.
     pub(super) fn is_empty(&self) -> bool {
         self.requests.is_empty() && self.syncs.is_empty()
     }
 
-    /// Whether the transaction matches the oldest request.
     #[inline]
     pub(super) fn is_oldest(&self, header: &TxnHeader) -> bool {
         matches!(self.requests.front(), Some(Some(oldest)) if oldest.matches(header))
@@ -234,7 +239,6 @@ impl Forwarded {
         taken
     }
 
-    /// Whether one of ClickHouse Keeper's writes is unanswered.
     pub(super) fn has_keeper_write(&self) -> bool {
         self.requests
             .iter()
@@ -274,7 +278,6 @@ impl Forwarded {
         unanswered
     }
 
-    /// The sessions that wait for revalidation by the leader.
     pub(super) fn awaited_revalidations(&self) -> Vec<(SessionId, i32)> {
         let all = self.revalidations.iter();
         all.flat_map(|(session, waiting)| waiting.iter().map(|(_, timeout_ms)| (*session, *timeout_ms)))

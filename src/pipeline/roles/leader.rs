@@ -51,7 +51,6 @@ use zkfast_wire::{
 };
 use zkfast_zab::{Event, LinkId, PingRound};
 
-/// The state of a server that orders writes.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct LeaderRole {
     /// Answers without a transaction, oldest first. Each waits until all earlier proposals are applied.
@@ -63,7 +62,6 @@ pub(in crate::pipeline) struct LeaderRole {
     pub(super) learners: LearnersClients,
 }
 
-/// An answer that waits for earlier transactions.
 #[derive(Debug)]
 struct Waiting {
     /// The last transaction that was ordered before the request arrived.
@@ -98,9 +96,8 @@ pub(in crate::pipeline) struct Orderer<'a, F: LogDisk> {
 }
 
 impl LeaderRole {
-    /// Borrows what is needed to order requests.
     #[inline(always)]
-    pub(in crate::pipeline) fn with<'a, F: LogDisk>(
+    pub(in crate::pipeline) fn orderer<'a, F: LogDisk>(
         &'a mut self,
         owners: &'a mut Owners<F>,
     ) -> Orderer<'a, F> {
@@ -134,7 +131,7 @@ impl LeaderRole {
     /// Keeps a request of this server's own clients until its transaction `zxid` is applied, in case the
     /// leader changes. A standalone server keeps nothing, because no other leader can follow it.
     #[inline]
-    pub(super) fn keep(
+    pub(super) fn keep_for_next_leader(
         &mut self,
         context: &TurnContext,
         zxid: Zxid,
@@ -145,7 +142,6 @@ impl LeaderRole {
         }
     }
 
-    /// Drops the kept requests whose transactions are applied.
     pub(super) fn forget_applied(&mut self, applied: Zxid) {
         self.ordered.drain(..self.ordered.partition_point(|(zxid, _)| *zxid <= applied));
     }
@@ -240,7 +236,7 @@ impl LeaderRole {
         let mut work = 0;
         while work < work_max
             && let Some(queue) = self.learners.requests.current()
-            && let LearnerRequest { link, ref request, is_left: false, is_shed: false, record: None } =
+            && let LearnerRequest { link, ref request, has_moved: false, is_shed: false, record: None } =
                 queue[0]
             && !owners.store.memory.is_refusing()
             && let Some(op) = OpCode::from_i32(request.op)
@@ -251,7 +247,7 @@ impl LeaderRole {
                 owners.store.state.tree().prefetch(bodies.filter_map(leading_buffer));
             }
             let (session, bytes) = (request.session, request.body.len());
-            if self.with(owners).check_write(session, Some(Owner::Learner(link)), op, bytes).is_err() {
+            if self.orderer(owners).check_write(session, Some(Owner::Learner(link)), op, bytes).is_err() {
                 break;
             }
             let LearnerRequest { request, .. } = &self.learners.requests.pop().expect("it was drafted");
@@ -279,7 +275,7 @@ impl LeaderRole {
         owners: &mut Owners<F>,
     ) -> Option<usize> {
         let queued = self.learners.requests.pop()?;
-        self.with(owners).order_forwarded(&queued);
+        self.orderer(owners).order_forwarded(&queued);
         Some(work_of_forwarded(&queued.request))
     }
 }
@@ -299,14 +295,14 @@ impl<F: LogDisk> Orderer<'_, F> {
     /// Handles one entry of a learner's queue: a record that the leader has queued for a resumed session, a
     /// sync, an observer master's notice of a move, or a client's write.
     fn order_forwarded(&mut self, queued: &LearnerRequest) {
-        let LearnerRequest { link, ref request, is_left, is_shed, record } = *queued;
+        let LearnerRequest { link, ref request, has_moved, is_shed, record } = *queued;
         let session = request.session;
         match record {
             // If the session has moved again since, the record of that later move may be ordered already. The
             // last record in the log decides which server has the session, so a late one names no server.
             Some(ResumeRecord::Move(server)) => {
                 return self
-                    .propose(&moves::record(session, if is_left { moves::NO_SERVER } else { server }));
+                    .propose(&moves::record(session, if has_moved { moves::NO_SERVER } else { server }));
             }
             Some(ResumeRecord::Timeout) => return self.log_longer_timeout(session),
             None => {}
@@ -322,7 +318,7 @@ impl<F: LogDisk> Orderer<'_, F> {
         let is_known = op.is_write() || matches!(op, OpCode::CreateSession | OpCode::KEEPER);
         // A refused request also becomes a transaction, because the learner expects one for each request
         // (Q45).
-        match self.check_write(session, (!is_left).then_some(owner), op, request.body.len()) {
+        match self.check_write(session, (!has_moved).then_some(owner), op, request.body.len()) {
             Err(WriteRefusal::SessionMoved) => self.refuse(session, cxid, WriteRefusal::SessionMoved.code()),
             _ if !is_known => self.refuse(session, cxid, ErrorCode::UNIMPLEMENTED),
             _ if is_shed => self.refuse(session, cxid, WriteRefusal::ForwardedBacklog.code()),
@@ -381,7 +377,7 @@ impl<F: LogDisk> Orderer<'_, F> {
         match (op, request) {
             (_, Ok(Request::CreateSession(timeout_ms))) => {
                 self.sessions.track(session, *timeout_ms, self.context.clock.now_ms());
-                self.learners.own(session, owner);
+                self.learners.set_owner(session, owner);
                 self.propose(&Proposal { identities: &[], ..proposal });
             }
             (OpCode::CloseSession, _) => {
@@ -404,7 +400,8 @@ impl<F: LogDisk> Orderer<'_, F> {
     fn order_moved(&mut self, queued: &LearnerRequest) {
         let BatchedRequest { session, cxid, .. } = queued.request;
         let is_record = moves::is_record(cxid);
-        if is_record && (queued.is_left || self.learners.is_elsewhere(session, Owner::Learner(queued.link))) {
+        if is_record && (queued.has_moved || self.learners.is_elsewhere(session, Owner::Learner(queued.link)))
+        {
             self.propose(&moves::record(session, moves::NO_SERVER));
         } else if !is_record || self.sessions.is_alive(session, self.store.state.tree()) {
             self.refuse(session, Xid(cxid), WriteRefusal::SessionMoved.code());
@@ -436,7 +433,7 @@ impl<F: LogDisk> Orderer<'_, F> {
     /// Makes this server the session's owner. A standalone server tracks no owners.
     pub(super) fn own_here(&mut self, session: SessionId) {
         if self.context.is_member {
-            self.learners.own(session, Owner::Here);
+            self.learners.set_owner(session, Owner::Here);
         }
     }
 
@@ -474,7 +471,7 @@ impl<F: LogDisk> Orderer<'_, F> {
             self.sessions.note_elsewhere(session, now_ms);
             let is_move = moves::are_recorded(&self.store.replication)
                 && self.learners.would_move(session, Owner::Learner(link));
-            self.learners.own(session, Owner::Learner(link));
+            self.learners.set_owner(session, Owner::Learner(link));
             self.learners.note_timeout(session, timeout_ms);
             if is_move {
                 // An Apache observer may have no server id.

@@ -33,7 +33,6 @@ use zkfast_wire::{
 };
 use zkfast_zab::{Event, LinkId};
 
-/// The state of a server that forwards writes.
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct LearnerRole {
     pub(super) forwarded: Forwarded,
@@ -53,7 +52,7 @@ pub(in crate::pipeline) struct Forwarder<'a> {
 
 impl LearnerRole {
     #[inline]
-    pub(in crate::pipeline) fn with<'a, F: LogDisk>(
+    pub(in crate::pipeline) fn forwarder<'a, F: LogDisk>(
         &'a mut self,
         owners: &'a mut Owners<F>,
     ) -> Forwarder<'a> {
@@ -69,7 +68,6 @@ impl LearnerRole {
         }
     }
 
-    /// The sessions that were touched since the last call, with their timeouts in milliseconds.
     pub(in crate::pipeline) fn take_touched(
         &mut self,
         context: &TurnContext,
@@ -119,22 +117,22 @@ impl Forwarder<'_> {
     /// Allocates a session id, and forwards the createSession.
     pub(super) fn forward_open(&mut self, connection: ConnectionId, timeout_ms: i32) {
         let session = self.clients.sessions.new_id(self.store.state.tree());
-        self.clients.sessions.connect_only(session, connection);
+        self.clients.sessions.attach(session, connection);
         self.forward(PendingRequest::Open { session, connection, timeout_ms });
     }
 
     /// Forwards a session's resumption as a revalidation: only the leader knows whether it is alive (S10).
     pub(super) fn forward_resume(&mut self, connection: ConnectionId, session: SessionId, timeout_ms: i32) {
         // Close the earlier connection first: its requests must not reach the leader after the revalidation.
-        self.clients.leave_earlier(session, connection);
+        self.clients.close_earlier_connection(session, connection);
         self.forwarded.revalidate(session, connection, timeout_ms);
-        self.observers.own(self.context, self.store, session, Owner::Here, timeout_ms);
+        self.observers.set_owner(self.context, self.store, session, Owner::Here, timeout_ms);
         let revalidation = Event::Revalidate { session, timeout_ms };
-        if let Some(event) = self.hold_revalidation(session, timeout_ms, revalidation) {
+        if let Some(event) = self.hold_if_overtaking(session, timeout_ms, revalidation) {
             self.store.replication.deliver(self.context, event);
         }
         let me = self.context.options.server_id;
-        if let Some(event) = self.observers.record(&self.store.replication, session, me) {
+        if let Some(event) = self.observers.report_move(&self.store.replication, session, me) {
             self.store.replication.deliver(self.context, event);
         }
     }
@@ -147,7 +145,7 @@ impl Forwarder<'_> {
     }
 
     /// Holds a revalidation that could overtake a write of its session. Returns any other, to be sent now.
-    fn hold_revalidation(&mut self, session: SessionId, timeout_ms: i32, event: Event) -> Option<Event> {
+    fn hold_if_overtaking(&mut self, session: SessionId, timeout_ms: i32, event: Event) -> Option<Event> {
         let awaited = self.revalidations.awaited_sync(session);
         if awaited <= self.forwarded.syncs_completed() {
             return Some(event);
@@ -187,13 +185,13 @@ impl Forwarder<'_> {
         self.clients.close_left_connection(session);
         self.forwarded.forget_touch(session);
         self.observers.note_served();
-        self.observers.own(self.context, self.store, session, Owner::Learner(link), timeout_ms);
+        self.observers.set_owner(self.context, self.store, session, Owner::Learner(link), timeout_ms);
         let relay = Event::Relay { link, packet: Packet::RevalidateAsk { session, timeout_ms } };
-        if let Some(event) = self.hold_revalidation(session, timeout_ms, relay) {
+        if let Some(event) = self.hold_if_overtaking(session, timeout_ms, relay) {
             self.store.replication.queue(event);
         }
         let server = self.store.replication.node().learners().server_at(link).unwrap_or(moves::NO_SERVER);
-        if let Some(event) = self.observers.record(&self.store.replication, session, server) {
+        if let Some(event) = self.observers.report_move(&self.store.replication, session, server) {
             self.store.replication.queue(event);
         }
     }
@@ -302,7 +300,7 @@ impl Forwarder<'_> {
     fn claim_refused(&mut self, header: &TxnHeader, has_leader: bool) -> Option<ReplyAddress> {
         // A record that is replayed during a leader change may be from the time under another master.
         let master = moves::opaque_master(&self.store.replication).filter(|_| has_leader);
-        if moves::note(self.context, &mut self.clients.sessions, header, master) {
+        if moves::apply_record(self.context, &mut self.clients.sessions, header, master) {
             return None;
         }
         let current = self.clients.sessions.connection(header.session);

@@ -16,7 +16,7 @@ pub(super) struct LearnerRequest {
     pub(super) link: LinkId,
     pub(super) request: BatchedRequest,
     /// The session has since moved to another server. This request must not be applied after the requests sent there.
-    pub(super) is_left: bool,
+    pub(super) has_moved: bool,
     /// The body was dropped for lack of memory, so the request will be refused.
     pub(super) is_shed: bool,
     /// Set if this entry is not a client's request, but a record that the leader adds.
@@ -125,7 +125,7 @@ mod tests {
                 let (op, body) = (OpCode::SetData.to_i32(), vec![0; body_bytes].into());
                 let request = BatchedRequest { session: SessionId(1), cxid, op, body, identities: [].into() };
                 let link = LinkId(link);
-                queues.push(LearnerRequest { link, request, is_left: false, is_shed: false, record: None });
+                queues.push(LearnerRequest { link, request, has_moved: false, is_shed: false, record: None });
             }
         }
         let order: Vec<i32> = std::iter::from_fn(|| queues.pop()).map(|queued| queued.request.cxid).collect();

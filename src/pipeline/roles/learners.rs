@@ -63,13 +63,13 @@ impl LearnersClients {
             // A short body is copied, or it would keep the link's whole read buffer allocated.
             request.body = if is_shed { Bytes::new() } else { Bytes::copy_from_slice(&request.body) };
         }
-        self.requests.push(LearnerRequest { link, request, is_left: false, is_shed, record: None });
+        self.requests.push(LearnerRequest { link, request, has_moved: false, is_shed, record: None });
     }
 
     /// Queues a record for a resumed session, ahead of the learner's later requests.
     pub(super) fn push_record(&mut self, link: LinkId, session: SessionId, record: ResumeRecord) {
         let (request, record) = (empty_request(session), Some(record));
-        self.requests.push(LearnerRequest { link, request, is_left: false, is_shed: false, record });
+        self.requests.push(LearnerRequest { link, request, has_moved: false, is_shed: false, record });
     }
 
     /// Assigns the session to `owner`, where it was created or revalidated.
@@ -77,12 +77,12 @@ impl LearnersClients {
     /// Its queued requests from other servers are refused, even if it returns there. Otherwise: 1. A client's writes
     /// through F are queued here. 2. It moves to G and completes a write. 3. It returns to F, and the older writes
     /// overwrite the newer one.
-    pub(super) fn own(&mut self, session: SessionId, owner: Owner) {
+    pub(super) fn set_owner(&mut self, session: SessionId, owner: Owner) {
         let before = self.owners.insert(session, Ownership { owner, is_granted: true });
         if before.is_some_and(|before| before.owner != owner) {
             for forwarded in self.requests.iter_mut().filter(|forwarded| forwarded.request.session == session)
             {
-                forwarded.is_left = true;
+                forwarded.has_moved = true;
             }
         }
     }
@@ -147,13 +147,11 @@ impl LearnersClients {
         self.owners.entry(session).or_insert(Ownership { owner, is_granted: false }).owner == owner
     }
 
-    /// Whether the session is known to write through `owner`.
     #[inline]
     pub(super) fn is_at(&self, session: SessionId, owner: Owner) -> bool {
         self.owners.get(&session).is_some_and(|known| known.owner == owner)
     }
 
-    /// Whether the session has an owner other than `owner`.
     pub(super) fn is_elsewhere(&self, session: SessionId, owner: Owner) -> bool {
         self.owners.get(&session).is_some_and(|known| known.owner != owner)
     }
@@ -182,7 +180,7 @@ mod tests {
         let (a, b) = (Owner::Learner(LinkId(1)), Owner::Learner(LinkId(2)));
         assert!(clients.check_owner(SessionId(1), a), "the first writer becomes the owner");
         assert!(!clients.check_owner(SessionId(1), b));
-        clients.own(SessionId(1), b);
+        clients.set_owner(SessionId(1), b);
         assert!(clients.check_owner(SessionId(1), b) && !clients.check_owner(SessionId(1), Owner::Here));
         assert!(clients.is_elsewhere(SessionId(1), a) && !clients.is_elsewhere(SessionId(1), b));
         assert!(!clients.is_elsewhere(SessionId(2), a), "it has no owner");

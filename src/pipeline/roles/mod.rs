@@ -80,7 +80,6 @@ impl ServingRole {
         matches!(self, Self::Leader(_) | Self::Learner(_))
     }
 
-    /// The pause that the role requires.
     #[inline]
     pub(super) fn pause<F: LogDisk>(&self, owners: &Owners<F>) -> Option<Pause> {
         let Owners { context, store, .. } = owners;
@@ -148,7 +147,7 @@ impl ServingRole {
         let Owners { context, store, clients, .. } = owners;
         match self {
             Self::Leader(leader) => leader.answer_in_turn(owners, answer),
-            Self::Learner(learner) => learner.with(owners).answer_in_turn(answer),
+            Self::Learner(learner) => learner.forwarder(owners).answer_in_turn(answer),
             Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
                 clients.answer_now(context, &store.state, answer)
             }

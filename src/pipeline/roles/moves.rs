@@ -29,7 +29,6 @@ pub(super) const fn request_number(server: ServerId) -> i32 {
     i32::MIN | (server.0 as i32 & SERVER_BITS)
 }
 
-/// Whether a request number is that of such a record.
 pub(super) const fn is_record(cxid: i32) -> bool {
     cxid & !SERVER_BITS == i32::MIN
 }
@@ -38,7 +37,6 @@ pub(super) fn are_recorded(replication: &Replication) -> bool {
     replication.node().extensions().keeps_connections
 }
 
-/// The record of a session's move to `server`.
 pub(super) const fn record(session: SessionId, server: ServerId) -> Proposal<'static> {
     Proposal::refusal(session, Xid(request_number(server)), ErrorCode::SESSION_MOVED)
 }
@@ -53,7 +51,7 @@ pub(super) fn opaque_master(replication: &Replication) -> Option<ServerId> {
 /// is.
 ///
 /// The leader records a resumption on this server under the id of an [`opaque_master`].
-pub(super) fn note(
+pub(super) fn apply_record(
     context: &TurnContext,
     sessions: &mut SessionTable,
     header: &TxnHeader,

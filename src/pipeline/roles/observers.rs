@@ -56,7 +56,7 @@ pub(super) struct ObserversClients {
 
 impl ObserversClients {
     /// Makes `owner` the home of a session that is about to be revalidated.
-    pub(super) fn own(
+    pub(super) fn set_owner(
         &mut self,
         context: &TurnContext,
         store: &ReplicatedStore,
@@ -92,7 +92,7 @@ impl ObserversClients {
     }
 
     /// The request to record a move to `server`, if the leader cannot see the move and supports such requests.
-    pub(super) fn record(
+    pub(super) fn report_move(
         &self,
         replication: &Replication,
         session: SessionId,

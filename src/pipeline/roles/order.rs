@@ -30,7 +30,7 @@ impl LeaderRole {
         let Write { reply_to, session, op, ref body, ref identities, ref mut draft } = *write;
         let draft = draft.take_if(|draft| {
             owners.store.accepts(draft)
-                && self.with(owners).check_write(session, Some(Owner::Here), op, body.len()).is_ok()
+                && self.orderer(owners).check_write(session, Some(Owner::Here), op, body.len()).is_ok()
         })?;
         let Owners { context, store, .. } = owners;
         Some(store.add_to_batch(
@@ -45,7 +45,7 @@ impl LeaderRole {
     /// The general path: checks a write, and proposes or refuses it.
     pub(super) fn order_write<F: LogDisk>(&mut self, owners: &mut Owners<F>, write: &Write) {
         let Write { reply_to, session, op, ref body, ref identities, .. } = *write;
-        match self.with(owners).check_write(session, Some(Owner::Here), op, body.len()) {
+        match self.orderer(owners).check_write(session, Some(Owner::Here), op, body.len()) {
             // Unlike Apache, log no error transaction. If the client restarted its numbering on its new server, that
             // server would match the error to another request.
             Err(WriteRefusal::SessionMoved) => {
@@ -57,7 +57,7 @@ impl LeaderRole {
                 self.answer_after_own(owners, session, answer);
             }
             Ok(()) => {
-                self.with(owners).order_checked(
+                self.orderer(owners).order_checked(
                     Owner::Here,
                     (session, reply_to.xid, op),
                     (body, identities),
@@ -65,7 +65,7 @@ impl LeaderRole {
                 );
                 let copy =
                     || Write { body: body.clone(), identities: identities.clone(), draft: None, ..*write };
-                self.keep(&owners.context, owners.store.state.last_ordered(), || {
+                self.keep_for_next_leader(&owners.context, owners.store.state.last_ordered(), || {
                     PendingRequest::Write(copy())
                 });
             }
@@ -85,10 +85,14 @@ impl LeaderRole {
             return clients.fanout.close(connection, CloseReason::NoSpace);
         }
         let session = clients.sessions.new_id(store.state.tree());
-        clients.sessions.connect_only(session, connection);
-        self.with(owners).create_session(session, timeout_ms, Some(ReplyAddress { connection, xid: Xid(0) }));
+        clients.sessions.attach(session, connection);
+        self.orderer(owners).create_session(
+            session,
+            timeout_ms,
+            Some(ReplyAddress { connection, xid: Xid(0) }),
+        );
         let request = || PendingRequest::Open { session, connection, timeout_ms };
-        self.keep(&owners.context, owners.store.state.last_ordered(), request);
+        self.keep_for_next_leader(&owners.context, owners.store.state.last_ordered(), request);
     }
 
     /// Proposes the deletion of an empty container or an expired TTL node.

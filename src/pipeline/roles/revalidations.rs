@@ -59,7 +59,6 @@ impl HeldRevalidations {
         self.held.entry(sync).or_default().push(revalidation);
     }
 
-    /// Takes the revalidations that have waited for this sync.
     pub(super) fn release(&mut self, sync: u64) -> Vec<Event> {
         self.held.remove(&sync).unwrap_or_default()
     }

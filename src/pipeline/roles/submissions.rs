@@ -132,7 +132,7 @@ impl ServingRole {
 
             Submission::Write(write) => match self {
                 Self::Leader(leader) => leader.order_write(owners, &write),
-                Self::Learner(learner) => learner.with(owners).forward_write(write),
+                Self::Learner(learner) => learner.forwarder(owners).forward_write(write),
                 Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
                     let answer =
                         LaterAnswer::Failed { reply_to: write.reply_to, code: WriteRefusal::ReadOnly.code() };
@@ -141,7 +141,7 @@ impl ServingRole {
             },
             Submission::OpenSession { connection, timeout_ms } => match self {
                 Self::Leader(leader) => leader.open_session(owners, connection, timeout_ms),
-                Self::Learner(learner) => learner.with(owners).forward_open(connection, timeout_ms),
+                Self::Learner(learner) => learner.forwarder(owners).forward_open(connection, timeout_ms),
                 Self::Suspended(_) | Self::ReadOnly | Self::Idle => {
                     owners.clients.fanout.send(connection, Delivery::NotReadOnly { connection });
                 }
@@ -175,7 +175,7 @@ impl ServingRole {
     /// resubmit it after a leader change. Returns false, and leaves the submission in `slot`, in any other
     /// case.
     #[inline]
-    pub(in crate::pipeline) fn submit_usual<F: LogDisk>(
+    pub(in crate::pipeline) fn submit_fast<F: LogDisk>(
         &mut self,
         owners: &mut Owners<F>,
         core: usize,
@@ -196,14 +196,14 @@ impl ServingRole {
         match self {
             Self::Leader(leader) => {
                 let Some(zxid) = leader.batch_write(owners, write) else { return false };
-                leader.keep(&owners.context, zxid, || take_write(slot));
+                leader.keep_for_next_leader(&owners.context, zxid, || take_write(slot));
                 true
             }
             Self::Learner(learner) if refusal_of(&owners.store, write).is_none() => {
                 let Some(link) = owners.store.replication.node().upstream().serving_link() else {
                     return false;
                 };
-                learner.with(owners).note_write(write.session);
+                learner.forwarder(owners).note_write(write.session);
                 send(link, request_of(write));
                 learner.forwarded.push(take_write(slot));
                 true
@@ -422,15 +422,17 @@ impl ServingRole {
                     }
                     store.propose(context, &moves::record(session, context.options.server_id));
                 }
-                clients.leave_earlier(session, connection);
+                clients.close_earlier_connection(session, connection);
                 clients.sessions.track(session, timeout_ms, context.clock.now_ms());
-                clients.sessions.connect_resumed(session, connection, timeout_ms);
-                leader.with(owners).own_here(session);
+                clients.sessions.attach_resumed(session, connection, timeout_ms);
+                leader.orderer(owners).own_here(session);
                 leader.learners.note_timeout(session, timeout_ms);
-                leader.with(owners).log_longer_timeout(session);
+                leader.orderer(owners).log_longer_timeout(session);
                 self.confirm_resumed(owners, connection, session, timeout_ms);
             }
-            Self::Learner(learner) => learner.with(owners).forward_resume(connection, session, timeout_ms),
+            Self::Learner(learner) => {
+                learner.forwarder(owners).forward_resume(connection, session, timeout_ms)
+            }
             // Apache reports an unknown session as expired (`ReadOnlyZooKeeperServer.validateSession`). But the other
             // servers may have created it during the partition.
             Self::ReadOnly => clients.fanout.close(connection, CloseReason::ReadOnly),
@@ -454,8 +456,8 @@ impl ServingRole {
             return owners.clients.fanout.close(connection, CloseReason::SessionMoved);
         }
         // Another connection may have resumed the session concurrently.
-        owners.clients.leave_earlier(session, connection);
-        owners.clients.sessions.connect_resumed(session, connection, timeout_ms);
+        owners.clients.close_earlier_connection(session, connection);
+        owners.clients.sessions.attach_resumed(session, connection, timeout_ms);
         // The leader restarted the timeout with its answer, but the client can send nothing before ours.
         learner.forwarded.touch(session, timeout_ms);
         self.confirm_resumed(owners, connection, session, timeout_ms);
@@ -569,14 +571,14 @@ impl ServingRole {
             Submission::OpenSession { connection, timeout_ms } => {
                 let session = sessions.new_id(owners.store.state.tree());
                 local.track(session, timeout_ms, context.clock.now_ms());
-                sessions.connect_only(session, connection);
+                sessions.attach(session, connection);
                 fanout.send(connection, Delivery::LocalOpened { connection, session, timeout_ms });
                 owners.clients.publish_local_count(context);
             }
             Submission::ResumeSession { connection, session, timeout_ms, .. } if local.contains(session) => {
                 local.track(session, timeout_ms, context.clock.now_ms());
-                owners.clients.leave_earlier(session, connection);
-                owners.clients.sessions.connect_only(session, connection);
+                owners.clients.close_earlier_connection(session, connection);
+                owners.clients.sessions.attach(session, connection);
                 self.confirm_resumed(owners, connection, session, timeout_ms);
             }
             Submission::Write(Write { reply_to, session, op: OpCode::CloseSession, .. })
@@ -637,10 +639,10 @@ impl ServingRole {
         let request = PendingRequest::Upgrade { session, timeout_ms };
         match self {
             Self::Leader(leader) => {
-                leader.with(owners).create_session(session, timeout_ms, None);
-                leader.keep(&owners.context, owners.store.state.last_ordered(), || request);
+                leader.orderer(owners).create_session(session, timeout_ms, None);
+                leader.keep_for_next_leader(&owners.context, owners.store.state.last_ordered(), || request);
             }
-            Self::Learner(learner) => learner.with(owners).forward(request),
+            Self::Learner(learner) => learner.forwarder(owners).forward(request),
             Self::Suspended(_) | Self::ReadOnly | Self::Idle => {}
         }
     }

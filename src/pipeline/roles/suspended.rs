@@ -57,7 +57,6 @@ pub(in crate::pipeline) struct Suspension {
 
 #[derive(Debug)]
 enum Undelivered {
-    /// A transaction that was applied.
     Step(Step),
     /// An answer that belongs between two transactions.
     Answer(ConnectionId, Delivery),
@@ -94,7 +93,7 @@ impl Suspension {
             self.keep_answer(owners, answer);
         }
         let is_claimed = !Mutation::ReplayedUnclaimed.is_on();
-        let reply_to = is_claimed.then(|| self.learner.with(owners).claim(&applied, false)).flatten();
+        let reply_to = is_claimed.then(|| self.learner.forwarder(owners).claim(&applied, false)).flatten();
         if self.learner.forwarded.is_in_doubt() {
             return false;
         }
@@ -152,15 +151,15 @@ impl Suspension {
             let requests = forwarded.to_resend();
             let count = requests.len();
             for request in requests {
-                learner.with(owners).note_write(request.session);
+                learner.forwarder(owners).note_write(request.session);
                 owners.store.replication.queue(Event::Forward { request });
             }
             let Owners { context, store, .. } = owners;
             for (session, timeout_ms) in learner.forwarded.awaited_revalidations() {
-                learner.observers.own(context, store, session, Owner::Here, timeout_ms);
+                learner.observers.set_owner(context, store, session, Owner::Here, timeout_ms);
                 store.replication.queue(Event::Revalidate { session, timeout_ms });
             }
-            learner.with(owners).answer_ready();
+            learner.forwarder(owners).answer_ready();
             count
         };
         let waited_ms = owners.context.clock.now_ms() - since_ms;

@@ -8,8 +8,7 @@ use std::collections::HashMap;
 use zkfast_tree::session::ExpiryQueue;
 use zkfast_wire::{Decoder, OpCode, Request, SessionId, keeper::KeeperRequest, not_a_write, system_write};
 
-/// The most sessions that expire in one tick.
-const EXPIRED_AT_ONCE: usize = 1024;
+const EXPIRIES_PER_TICK_MAX: usize = 1024;
 
 #[derive(Debug)]
 pub(in crate::pipeline) struct LocalSessions {
@@ -65,7 +64,7 @@ impl LocalSessions {
         if since_ms > 2 * u64::from(self.tick_ms) {
             return Vec::new();
         }
-        let expired = self.expiry.pop_expired(now_ms.cast_signed(), EXPIRED_AT_ONCE);
+        let expired = self.expiry.pop_expired(now_ms.cast_signed(), EXPIRIES_PER_TICK_MAX);
         for session in &expired {
             self.sessions.remove(session);
         }

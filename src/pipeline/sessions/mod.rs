@@ -42,7 +42,7 @@ pub(super) struct SessionTable {
     left: HashSet<ConnectionId>,
     expiry: ExpiryQueue,
     /// Sessions that reached their deadline while their learner was silent, and when each got its grace period.
-    spared: HashMap<SessionId, u64>,
+    in_grace: HashMap<SessionId, u64>,
     /// The sessions whose close is proposed but not applied yet. No touch revives them.
     closing: HashSet<SessionId>,
     /// The last sessions whose end was applied here, oldest first.
@@ -52,7 +52,7 @@ pub(super) struct SessionTable {
     next_id: SessionId,
     tick_ms: i64,
     /// The time of the last check for expired sessions, in milliseconds of the server's clock.
-    expired_at_ms: u64,
+    expiry_checked_ms: u64,
     /// The last check postponed expiry, because the process had been paused.
     was_postponed: bool,
     /// Set while the sessions with a deadline up to this time are closed, a few in each turn.
@@ -72,13 +72,13 @@ impl SessionTable {
             resumed_timeouts: BTreeMap::new(),
             left: HashSet::new(),
             expiry: ExpiryQueue::new(tick_ms),
-            spared: HashMap::new(),
+            in_grace: HashMap::new(),
             closing: HashSet::new(),
             ended: VecDeque::new(),
             reservations: Vec::new(),
             next_id,
             tick_ms,
-            expired_at_ms: 0,
+            expiry_checked_ms: 0,
             was_postponed: false,
             expire_until_ms: None,
         }
@@ -93,14 +93,14 @@ impl SessionTable {
     /// Forgets all deadlines but keeps the connections, for a suspension.
     pub(super) fn forget_deadlines(&mut self) {
         self.expiry = ExpiryQueue::new(self.tick_ms);
-        self.spared.clear();
+        self.in_grace.clear();
         self.closing.clear();
         self.expire_until_ms = None;
     }
 
     /// Gives every session of a recovered tree its full timeout from now (S8).
     pub(super) fn track_all(&mut self, tree: &Tree, now_ms: u64) {
-        self.expired_at_ms = now_ms;
+        self.expiry_checked_ms = now_ms;
         for (session, timeout_ms) in tree.sessions().iter() {
             self.expiry.touch(session, timeout_ms, now_ms.cast_signed());
         }
@@ -120,13 +120,13 @@ impl SessionTable {
 
     /// Attaches a resumed session, without a deadline. Any previous connection must be
     /// [detached](Self::leave).
-    pub(super) fn connect_resumed(&mut self, session: SessionId, connection: ConnectionId, timeout_ms: i32) {
-        self.connect_only(session, connection);
+    pub(super) fn attach_resumed(&mut self, session: SessionId, connection: ConnectionId, timeout_ms: i32) {
+        self.attach(session, connection);
         self.resumed_timeouts.insert(session, timeout_ms);
     }
 
     /// Attaches a new or local session, without a deadline.
-    pub(super) fn connect_only(&mut self, session: SessionId, connection: ConnectionId) {
+    pub(super) fn attach(&mut self, session: SessionId, connection: ConnectionId) {
         self.moved.remove(&session);
         let earlier = self.connections.insert(session, connection);
         assert!(earlier.is_none_or(|earlier| earlier == connection), "a session leaves one connection first");
@@ -158,7 +158,6 @@ impl SessionTable {
         self.left.remove(&connection);
     }
 
-    /// The connection that the session has here.
     pub(super) fn connection(&self, session: SessionId) -> Option<ConnectionId> {
         self.connections.get(&session).copied()
     }
@@ -166,21 +165,21 @@ impl SessionTable {
     /// Renews a session's deadline from the time of a touch.
     pub(super) fn track(&mut self, session: SessionId, timeout_ms: i32, now_ms: u64) {
         // Saves the hashing, because the map is nearly always empty.
-        if !self.spared.is_empty() {
-            self.spared.remove(&session);
+        if !self.in_grace.is_empty() {
+            self.in_grace.remove(&session);
         }
         self.expiry.touch(session, timeout_ms, now_ms.cast_signed());
     }
 
     /// Gives an overdue session a grace period, because its learner is silent.
-    pub(super) fn spare(&mut self, session: SessionId, grace_ms: i32, now_ms: u64) {
-        self.spared.entry(session).or_insert(now_ms);
+    pub(super) fn grant_grace(&mut self, session: SessionId, grace_ms: i32, now_ms: u64) {
+        self.in_grace.entry(session).or_insert(now_ms);
         self.expiry.touch(session, grace_ms, now_ms.cast_signed());
     }
 
     /// The start of the session's grace period, unless it was touched since.
-    pub(super) fn spared_ms(&self, session: SessionId) -> Option<u64> {
-        self.spared.get(&session).copied()
+    pub(super) fn grace_since_ms(&self, session: SessionId) -> Option<u64> {
+        self.in_grace.get(&session).copied()
     }
 
     /// Records a move to another server that a learner has seen in the log.
@@ -235,14 +234,14 @@ impl SessionTable {
     /// Records that the session's close is proposed, so that it cannot expire a second time.
     pub(super) fn begin_close(&mut self, session: SessionId) {
         self.expiry.remove(session);
-        self.spared.remove(&session);
+        self.in_grace.remove(&session);
         self.closing.insert(session);
     }
 
     /// Removes a session whose close is applied.
     pub(super) fn finish_close(&mut self, session: SessionId) {
         self.expiry.remove(session);
-        self.spared.remove(&session);
+        self.in_grace.remove(&session);
         self.closing.remove(&session);
         if self.ended.len() == ENDED_KEPT {
             self.ended.pop_front();
@@ -285,7 +284,7 @@ impl SessionTable {
 
     /// Marks the overdue sessions, which the following turns close. Called once a tick.
     pub(super) fn begin_expiry(&mut self, now_ms: u64) {
-        let since_ms = now_ms - std::mem::replace(&mut self.expired_at_ms, now_ms);
+        let since_ms = now_ms - std::mem::replace(&mut self.expiry_checked_ms, now_ms);
         // The cores report touches a few times a tick, and may not have since then.
         let tick_ms = self.tick_ms.cast_unsigned();
         let is_late = since_ms > tick_ms + (tick_ms / 4).max(LATE_MS);
@@ -318,7 +317,6 @@ impl SessionTable {
         self.expiry.buckets()
     }
 
-    /// Asserts the invariants that hold between turns.
     pub(super) fn check(&self) {
         assert!(self.moved.keys().all(|session| self.connections.contains_key(session)));
         assert!(self.ended.len() <= ENDED_KEPT);

@@ -157,10 +157,3 @@ impl LaterAnswer {
         Box::new(own_request(session, self.reply_to().xid.0, ForwardedRequest::SYNC, body.freeze()))
     }
 }
-
-/// A queued answer, and the number of forwarded requests that precede it.
-#[derive(Debug)]
-pub(in crate::pipeline) struct Queued {
-    pub(in crate::pipeline) after: u64,
-    pub(in crate::pipeline) answer: LaterAnswer,
-}

@@ -41,7 +41,11 @@ impl ServedClients {
     /// 1. A client sends writes over a connection of core 0, which breaks.
     /// 2. The client reconnects to core 1, writes again and gets the reply.
     /// 3. Core 0's lane is drained, and an older write overwrites the newer one.
-    pub(in crate::pipeline) fn leave_earlier(&mut self, session: SessionId, for_connection: ConnectionId) {
+    pub(in crate::pipeline) fn close_earlier_connection(
+        &mut self,
+        session: SessionId,
+        for_connection: ConnectionId,
+    ) {
         if self.sessions.connection(session) != Some(for_connection) {
             self.close_left_connection(session);
         }

@@ -89,6 +89,7 @@ impl Check {
             candidates.find(|file| file.zxid == expected || is_whole(&file.path)).map(|file| file.zxid)
         });
         let missing = self.logs.iter().filter(|(first, _)| logs.binary_search(first).is_err());
+        // Helper files are recreated only beside a snapshot that covers all deleted logs.
         if snapshot >= Some(missing.clone().map(|(_, last)| *last).fold(self.deleted_through, Zxid::max)) {
             restored = restored.and_then(|()| self.helpers.restore_files());
         }
@@ -279,7 +280,7 @@ impl FileWatch {
     fn start_snapshot<F: LogDisk>(&self, log: &mut LogWriter<F>, state: &mut StateMachine) {
         let (snapshots, applied) = (&state.snapshots, state.last_applied());
         let fits = |left_bytes| !self.is_disk_shared || left_bytes >= snapshots.expected_bytes(state.tree());
-        let is_urgent = snapshots.has_default_purging() && log.left_on_full_disk().is_some_and(fits);
+        let is_urgent = snapshots.has_default_purging() && log.free_bytes_on_full_disk().is_some_and(fits);
         let may_supersede_logs = if is_urgent {
             snapshots.may_start(SnapshotReason::FullDisk)
         } else {
@@ -302,6 +303,8 @@ impl FileWatch {
             }
             return;
         };
+        // Besides an old or a requested snapshot, one is due if a recovery needs several logs now, and would
+        // need at most one afterwards.
         if snapshots.may_start(SnapshotReason::Age) {
             log.roll();
             state.take_snapshot();

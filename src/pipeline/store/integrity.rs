@@ -32,8 +32,7 @@ enum TreeDamage {
 
 #[derive(Default)]
 pub(in crate::pipeline) struct Integrity {
-    /// `autoRepair`.
-    is_enabled: bool,
+    auto_repair: bool,
     pub(in crate::pipeline) tree_config: TreeConfig,
     damage: TreeDamage,
     next_check_ms: u64,
@@ -56,8 +55,8 @@ pub(in crate::pipeline) enum MemoryAction {
 }
 
 impl Integrity {
-    pub(in crate::pipeline) fn new(is_enabled: bool, tree_config: TreeConfig) -> Self {
-        Self { is_enabled, tree_config, ..Self::default() }
+    pub(in crate::pipeline) fn new(auto_repair: bool, tree_config: TreeConfig) -> Self {
+        Self { auto_repair, tree_config, ..Self::default() }
     }
 
     /// Whether the interval has passed, or the result of the digest comparison has changed.
@@ -96,7 +95,7 @@ impl Integrity {
         let action;
         (self.damage, action) = match (self.damage, state.tree().is_damaged()) {
             (TreeDamage::Intact | TreeDamage::Rebuilt, true) => {
-                let consequence = match self.is_enabled {
+                let consequence = match self.auto_repair {
                     true => {
                         "The snapshot that found it is discarded, and the tree will be rebuilt from the files. Test this machine's memory"
                     }
@@ -107,7 +106,7 @@ impl Integrity {
                 Self::report(context, "This server's tree is damaged in memory", consequence);
                 (TreeDamage::Damaged, None)
             }
-            (TreeDamage::Damaged, true) if self.is_enabled && context.now_ms >= self.next_rebuild_ms => {
+            (TreeDamage::Damaged, true) if self.auto_repair && context.now_ms >= self.next_rebuild_ms => {
                 (TreeDamage::Draining, Some(MemoryAction::Drain))
             }
             (TreeDamage::Draining, true) if is_drained => (TreeDamage::Draining, Some(MemoryAction::Rebuild)),

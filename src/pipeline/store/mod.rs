@@ -174,7 +174,7 @@ impl ReplicatedStore {
                 // leader.
                 memory.voters.keep_waiting(me);
             }
-            let counts = |server: &ServerId| votes(replication, *server) && Some(*server) != joining;
+            let counts = |server: &ServerId| has_vote(replication, *server) && Some(*server) != joining;
             let followers = node.learners().follower_links().map(|(_, server)| server).filter(counts);
             let (connected, responsive) =
                 (Vec::from_iter(followers.chain([me])), node.leader().responsive_voters(now_ms));
@@ -186,7 +186,7 @@ impl ReplicatedStore {
                 now_ms,
             );
         } else {
-            let memory_role = match (context.is_member, votes(replication, me)) {
+            let memory_role = match (context.is_member, has_vote(replication, me)) {
                 (false, _) => MemoryRole::Decides,
                 (true, true) => MemoryRole::Reports,
                 (true, false) => MemoryRole::Observes,
@@ -199,7 +199,8 @@ impl ReplicatedStore {
     /// On a leader: takes the memory report from the touches of a learner's PING, if the learner votes.
     pub(super) fn note_report(&mut self, context: &TurnContext, learner: ServerId, data: &[u8]) {
         let (report, sums) = (MemoryReport::read(data), self.admission.sums());
-        if votes(&self.replication, learner) && self.memory.voters.note(learner, report, sums, context.now_ms)
+        if has_vote(&self.replication, learner)
+            && self.memory.voters.note(learner, report, sums, context.now_ms)
         {
             self.judge_memory(context, true, None);
         }
@@ -222,6 +223,6 @@ impl ReplicatedStore {
 }
 
 /// Whether a server votes in the committed or in the pending configuration.
-pub(super) fn votes(replication: &Replication, server: ServerId) -> bool {
+pub(super) fn has_vote(replication: &Replication, server: ServerId) -> bool {
     replication.node().membership().is_some_and(|members| members.votes(server))
 }

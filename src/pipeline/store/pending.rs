@@ -53,7 +53,6 @@ impl PendingTransactions {
         }
     }
 
-    /// Removes the transactions after `zxid`.
     pub(in crate::pipeline) fn truncate(&mut self, zxid: Zxid) {
         while self.batches.pop_back_if(|batch| batch.first() > zxid).is_some() {}
         if let Some(batch) = self.batches.back_mut() {
@@ -80,7 +79,6 @@ impl PendingTransactions {
         self.replies.clear();
     }
 
-    /// Asserts the invariants that hold between turns.
     pub(in crate::pipeline) fn check(&self, last_applied: Zxid) {
         let ends = [last_applied].into_iter().chain(self.batches.iter().map(Proposals::last));
         assert!(ends.zip(&self.batches).all(|(end, next)| end < next.first()));

@@ -23,7 +23,7 @@ pub(in crate::pipeline) struct Reaper {
     /// Wall clock before which no further deletion is proposed, milliseconds.
     next_delete_ms: i64,
     /// During a round: the last candidate that was checked.
-    after: Option<String>,
+    cursor: Option<String>,
     /// The paths that are due for deletion and not proposed yet, at most [`CANDIDATES_PER_TURN`].
     due: VecDeque<String>,
 }
@@ -34,22 +34,22 @@ impl Reaper {
             policy,
             next_round_ms: wall_ms.saturating_add(policy.interval_ms),
             next_delete_ms: wall_ms,
-            after: None,
+            cursor: None,
             due: VecDeque::new(),
         }
     }
 
     /// Begins a round if one is due. Returns whether a round is in progress.
-    pub(in crate::pipeline) fn is_at_work(&mut self, wall_ms: i64) -> bool {
+    pub(in crate::pipeline) fn begin_round_if_due(&mut self, wall_ms: i64) -> bool {
         // A wall clock that was set back must not delay the next round by that time.
         self.next_round_ms = self.next_round_ms.min(wall_ms.saturating_add(self.policy.interval_ms));
         self.next_delete_ms = self.next_delete_ms.min(wall_ms.saturating_add(self.spacing_ms()));
-        let is_idle = self.after.is_none() && self.due.is_empty();
+        let is_idle = self.cursor.is_none() && self.due.is_empty();
         if is_idle && wall_ms >= self.next_round_ms {
             self.next_round_ms = wall_ms.saturating_add(self.policy.interval_ms);
-            self.after = Some(String::new());
+            self.cursor = Some(String::new());
         }
-        self.after.is_some() || !self.due.is_empty()
+        self.cursor.is_some() || !self.due.is_empty()
     }
 
     fn spacing_ms(&self) -> i64 {
@@ -68,11 +68,11 @@ impl Reaper {
     /// Examines the next candidates of the round, unless some are still due.
     pub(in crate::pipeline) fn search(&mut self, tree: &Tree, wall_ms: i64) {
         if self.due.is_empty()
-            && let Some(after) = self.after.take()
+            && let Some(after) = self.cursor.take()
         {
             let (due, rest) = tree.reapable(wall_ms, self.policy.never_used_ms, &after, CANDIDATES_PER_TURN);
             self.due.extend(due);
-            self.after = rest;
+            self.cursor = rest;
         }
     }
 
@@ -82,7 +82,7 @@ impl Reaper {
 
     /// Whether the next turn can continue the search at once.
     pub(in crate::pipeline) fn is_searching(&self) -> bool {
-        self.after.is_some() && self.due.is_empty()
+        self.cursor.is_some() && self.due.is_empty()
     }
 
     /// Takes the next due path; `None` if its znode has changed since. `prepare` checks pending changes (T23).
@@ -100,16 +100,16 @@ mod tests {
     fn reaper_rounds_and_deletions_are_rate_limited() {
         let policy = ReapPolicy { interval_ms: 1_000, per_minute_max: 600, never_used_ms: 0 };
         let mut reaper = Reaper::new(policy, 10_000);
-        assert!(!reaper.is_at_work(10_999));
-        assert!(reaper.is_at_work(11_000));
-        reaper.after = None;
-        assert!(!reaper.is_at_work(11_999));
-        assert!(reaper.is_at_work(12_000));
+        assert!(!reaper.begin_round_if_due(10_999));
+        assert!(reaper.begin_round_if_due(11_000));
+        reaper.cursor = None;
+        assert!(!reaper.begin_round_if_due(11_999));
+        assert!(reaper.begin_round_if_due(12_000));
         let deleted = (12_000..13_000).filter(|now_ms| reaper.may_delete(*now_ms)).count();
         assert!((10..=11).contains(&deleted), "{deleted} in a second, 600 a minute");
-        reaper.after = None;
-        assert!(!reaper.is_at_work(5_000), "set back by seven seconds");
-        assert!(reaper.is_at_work(6_000));
+        reaper.cursor = None;
+        assert!(!reaper.begin_round_if_due(5_000), "set back by seven seconds");
+        assert!(reaper.begin_round_if_due(6_000));
         assert!((6_000..6_101).any(|now_ms| reaper.may_delete(now_ms)));
     }
 }

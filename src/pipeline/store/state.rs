@@ -265,7 +265,6 @@ impl StateMachine {
         self.pending.last().unwrap_or_else(|| self.tree.last_applied())
     }
 
-    /// Whether any transaction of this session is pending.
     pub(in crate::pipeline) fn has_pending_of(&self, session: SessionId) -> bool {
         // A record begins with its session.
         let prefix = session.0.to_be_bytes();
@@ -277,13 +276,12 @@ impl StateMachine {
         self.tree.discard_pending();
     }
 
-    /// Forgets which clients wait for the pending transactions.
     pub(in crate::pipeline) fn clear_reply_addresses(&mut self) {
         self.pending.clear_replies();
     }
 
     /// Whether a new quota was prepared since the last call. Applying it walks the quota's whole subtree.
-    pub(in crate::pipeline) fn take_recount(&mut self) -> bool {
+    pub(in crate::pipeline) fn take_has_new_quota(&mut self) -> bool {
         self.tree.take_recount()
     }
 
@@ -294,7 +292,6 @@ impl StateMachine {
         self.pending.oldest().map(Proposals::first).filter(|zxid| *zxid <= through)
     }
 
-    /// The header of the oldest pending transaction.
     #[inline]
     pub(in crate::pipeline) fn next_header(&self) -> Option<TxnHeader> {
         TxnHeader::leading(self.pending.oldest()?.first_record())
@@ -414,7 +411,6 @@ impl StateMachine {
 
     // Snapshots
 
-    /// Starts a snapshot in the background.
     pub(in crate::pipeline) fn take_snapshot(&mut self) {
         self.snapshots.take(&mut self.tree);
     }
@@ -428,7 +424,7 @@ impl StateMachine {
 
     /// Frees old versions and compacts the tree, in an idle turn. Returns whether more work is ready.
     pub(in crate::pipeline) fn reclaim(&mut self, context: &TurnContext, now_ms: u64) -> bool {
-        self.reclaimer.work(&mut self.tree, self.applied_bytes, self.pending.is_empty(), now_ms)
+        self.reclaimer.free_when_idle(&mut self.tree, self.applied_bytes, self.pending.is_empty(), now_ms)
             || self.reclaimer.compact(context, &mut self.tree, self.applied_bytes, true)
     }
 
@@ -437,7 +433,6 @@ impl StateMachine {
         self.reclaimer.watch(context, &mut self.tree, self.applied_bytes, self.pending.is_empty())
     }
 
-    /// The pause that this server's memory requires.
     #[inline]
     pub(in crate::pipeline) fn pause(&self) -> Option<Pause> {
         let cause =
@@ -520,7 +515,6 @@ impl StateMachine {
         }
     }
 
-    /// Asserts the invariants that hold between turns.
     pub(in crate::pipeline) fn check(&self) {
         self.pending.check(self.tree.last_applied());
         assert!(self.batch.next_zxid().is_none(), "a batch is proposed in its turn");

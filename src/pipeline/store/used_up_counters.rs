@@ -4,7 +4,6 @@
 use zkfast_host::text::shell_word;
 use zkfast_tree::Tree;
 
-/// The least time between two reports.
 const REPORT_PAUSE_MS: u64 = 60_000;
 
 /// The longest path that a line shows. The suggested command repeats it 3 times, and it can have 1 MiB.

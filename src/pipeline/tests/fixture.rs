@@ -296,7 +296,7 @@ impl Fixture {
             self.pipeline.carry_out(Effect::Append { zxid: next, record });
         }
         self.pipeline.owners.log.flush().expect("a disk");
-        self.pipeline.owners.log.settle().expect("a disk");
+        self.pipeline.owners.log.await_flushes().expect("a disk");
     }
 
     /// A log that has used up what is reserved for it, and a helper that does nothing but what the test says.
@@ -355,7 +355,7 @@ impl Fixture {
             _ => None,
         });
         self.pipeline.carry_out(Effect::Install { link, zxid });
-        self.peers().receiver.await_snapshot(DEADLINE);
+        self.peers().snapshot_receiver.await_snapshot(DEADLINE);
         (link, stream)
     }
 

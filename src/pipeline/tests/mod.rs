@@ -129,7 +129,7 @@ fn copy_of_last_touch_counts_only_before_disconnect() {
         fixture.touches.push(vec![copy]).expect("room");
         let pipeline = fixture.alone();
         match is_ahead {
-            true => pipeline.owners.clients.sessions.connect_only(session, connection),
+            true => pipeline.owners.clients.sessions.attach(session, connection),
             false => pipeline.owners.clients.sessions.track(session, 40_000, 1100),
         }
         pipeline.role.take_touches(&mut pipeline.owners);
@@ -193,10 +193,10 @@ fn late_touch_of_abandoned_connection_is_ignored() {
     let new = crate::runtime::reply_address::ConnectionId { slot: 8, ..old };
     let sessions = &mut fixture.pipeline.owners.clients.sessions;
     let touch = |connection| Touched { connection, session, timeout_ms: 100_000, at_ms: 1, is_copy: false };
-    sessions.connect_only(session, old);
+    sessions.attach(session, old);
     assert!(sessions.is_current(&touch(old)));
     assert_eq!(sessions.leave(session), Some(old));
-    sessions.connect_only(session, new);
+    sessions.attach(session, new);
     sessions.disconnect(session, new);
     assert!(!sessions.is_current(&touch(old)) && sessions.is_current(&touch(new)));
 }

@@ -56,7 +56,7 @@ impl Server {
             Proposal { reply_to: Some(reply_address(1)), ..Proposal::internal(SessionId(session), request) };
         let record = owners.store.prepare(&owners.context, &proposal, zxid);
         owners.store.replication.deliver(&owners.context, Event::Submit { zxid, record });
-        self.fixture.pipeline.settle();
+        self.fixture.pipeline.finish_effects();
     }
 
     fn turn(&mut self) -> Work {

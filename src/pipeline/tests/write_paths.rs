@@ -65,7 +65,7 @@ fn commit(fixture: &mut Fixture) -> Vec<Committed> {
     let pipeline = &mut fixture.pipeline;
     let (after, zxid) = (pipeline.state().last_applied(), pipeline.owners.store.state.last_ordered());
     pipeline.owners.log.flush().expect("a disk");
-    pipeline.owners.log.settle().expect("a disk");
+    pipeline.owners.log.await_flushes().expect("a disk");
     let epoch = pipeline.owners.store.replication.node().epoch();
     pipeline.step(Event::Durable { epoch, zxid });
     pipeline.role.send_batch(&mut pipeline.owners);
@@ -112,9 +112,8 @@ fn batched_and_single_writes_give_the_same_log_and_replies() {
                 let write = drafted(&fast, xid, &random_write(&mut random, true));
                 general.pipeline.submit(0, Submission::Write(Write { draft: None, ..write.clone() }));
                 let (pipeline, mut slot) = (&mut fast.pipeline, Some(Submission::Write(write)));
-                let is_batched = pipeline
-                    .role
-                    .submit_usual(&mut pipeline.owners, 0, &mut slot, |_, _| panic!("a forward"));
+                let is_batched =
+                    pipeline.role.submit_fast(&mut pipeline.owners, 0, &mut slot, |_, _| panic!("a forward"));
                 assert!(is_batched, "seed {seed}: {slot:?}");
             }
             fast.pipeline.propose_batch();

@@ -20,7 +20,6 @@ const TRANSACTION_BYTES_MIN: u64 = 256;
 /// A large tree is written again at the latest when the log is this many times as large.
 const LOG_PER_SNAPSHOT_MAX: u64 = 3;
 
-/// An amount of log.
 #[derive(Clone, Copy, Debug, Default)]
 struct LogSize {
     transactions: u64,

@@ -67,7 +67,7 @@ pub(in crate::pipeline) enum SnapshotReason {
 
 /// A snapshot that waits for the end of a log. If it started earlier, it would need that log too.
 #[derive(Clone, Copy, Debug)]
-struct Request {
+struct DueSnapshot {
     /// The last transaction of that log at the time of the request.
     zxid: Zxid,
     /// Whether to wait for the end of the log. False for a short log, and once another snapshot is due.
@@ -82,7 +82,7 @@ struct Newest {
     /// 0 if there has been no snapshot.
     bytes: u64,
     /// When the snapshot becomes too old, in milliseconds of the server's clock.
-    stale_ms: u64,
+    too_old_at_ms: u64,
 }
 
 /// Starts snapshots, one at a time, and purges the files that they supersede.
@@ -91,7 +91,7 @@ pub(in crate::pipeline) struct Snapshots {
     options: SnapshotOptions,
     clock: Clock,
     growth: LogGrowth,
-    requested: Option<Request>,
+    requested: Option<DueSnapshot>,
     writer: BackgroundWriter,
     newest: Newest,
     purging: Option<AutoPurger>,
@@ -114,7 +114,7 @@ impl Snapshots {
             newest: Newest {
                 zxid: Some(policy.loaded_zxid.min(last)),
                 bytes: policy.loaded_bytes,
-                stale_ms: now_ms + AGE_MS_MAX.saturating_sub(age_ms),
+                too_old_at_ms: now_ms + AGE_MS_MAX.saturating_sub(age_ms),
             },
             purging: policy
                 .purges
@@ -149,14 +149,14 @@ impl Snapshots {
         self.growth.start_round();
         match &mut self.requested {
             Some(request) => request.may_wait = false,
-            None => self.requested = Some(Request { zxid: log.appended(), may_wait }),
+            None => self.requested = Some(DueSnapshot { zxid: log.appended(), may_wait }),
         }
     }
 
     /// Whether a requested snapshot can start from a tree that is at `applied`.
     #[inline]
     pub(in crate::pipeline) fn is_ready<F: LogDisk>(&self, log: &mut LogWriter<F>, applied: Zxid) -> bool {
-        let Some(Request { zxid, may_wait }) = self.requested else { return false };
+        let Some(DueSnapshot { zxid, may_wait }) = self.requested else { return false };
         zxid <= applied && (!may_wait || log.end_of_file(zxid).is_some_and(|last| last <= applied))
     }
 
@@ -165,8 +165,7 @@ impl Snapshots {
         self.growth.fills_log_file(self.last_bytes()) && self.may_start(SnapshotReason::NewLog)
     }
 
-    /// Whether an interrupted snapshot should be retried now.
-    pub(in crate::pipeline) fn is_due_again(&self) -> bool {
+    pub(in crate::pipeline) fn is_retry_due(&self) -> bool {
         self.writer.outcome() == Some(AttemptOutcome::Interrupted)
             && self.clock.now_ms() >= self.writer.attempt_ms.start + RETRY_MS
     }
@@ -175,7 +174,6 @@ impl Snapshots {
         matches!(self.writer.outcome(), Some(AttemptOutcome::Interrupted | AttemptOutcome::Failed))
     }
 
-    /// Whether a snapshot may start now for this reason.
     pub(in crate::pipeline) fn may_start(&self, reason: SnapshotReason) -> bool {
         let has_failed = self.has_failed();
         let Range { start: begun_ms, end: ended_ms } = self.writer.attempt_ms;
@@ -184,8 +182,8 @@ impl Snapshots {
         let from_ms = match reason {
             SnapshotReason::Missing if has_failed => ended_ms + RETRY_MS,
             SnapshotReason::Missing => 0,
-            SnapshotReason::Age if has_failed => self.newest.stale_ms.max(ended_ms + long_ms),
-            SnapshotReason::Age => self.newest.stale_ms,
+            SnapshotReason::Age if has_failed => self.newest.too_old_at_ms.max(ended_ms + long_ms),
+            SnapshotReason::Age => self.newest.too_old_at_ms,
             SnapshotReason::FullDisk if has_failed => ended_ms + long_ms,
             SnapshotReason::FullDisk => 0,
             SnapshotReason::NewLog if has_failed || !self.growth.awaits_growth => ended_ms + long_ms,
@@ -280,7 +278,7 @@ impl Snapshots {
     }
 
     fn set_newest(&mut self, zxid: Zxid, bytes: u64) {
-        self.newest = Newest { zxid: Some(zxid), bytes, stale_ms: self.clock.now_ms() + AGE_MS_MAX };
+        self.newest = Newest { zxid: Some(zxid), bytes, too_old_at_ms: self.clock.now_ms() + AGE_MS_MAX };
     }
 
     // Disk space
@@ -300,12 +298,10 @@ impl Snapshots {
         self.purging.as_ref().is_some_and(AutoPurger::is_default)
     }
 
-    /// With default purging, removes old history in the background if the disk is nearly full.
     pub(in crate::pipeline) fn check_space(&mut self) {
         self.purging.iter_mut().for_each(AutoPurger::check_space);
     }
 
-    /// The estimated size of the next snapshot of `tree`.
     pub(in crate::pipeline) fn expected_bytes(&self, tree: &Tree) -> u64 {
         match self.options.compression {
             Compression::Plain => {

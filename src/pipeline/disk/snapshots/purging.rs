@@ -41,7 +41,6 @@ impl AutoPurger {
         self.mark.default_purging().is_some()
     }
 
-    /// Turns the next space check into a purge.
     pub(super) const fn request_purge(&mut self) {
         self.is_purge_due = true;
     }

@@ -70,7 +70,6 @@ impl BackgroundWriter {
         self.running.is_some()
     }
 
-    /// Whether a thread is still at work.
     pub(super) fn is_writing(&self) -> bool {
         self.running.as_ref().is_some_and(|running| !running.is_finished())
     }

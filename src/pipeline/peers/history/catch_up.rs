@@ -5,14 +5,14 @@
 //! snapshots after the truncation point, truncate the log, rename the new snapshot into place, and then remove the
 //! older files.
 
-use super::{divergence::Candidate, proof::storable};
+use super::{divergence::Candidate, proof::committed_to_store};
 use crate::{
     memory::Mark,
     peers::{PeerLinks, SnapshotEnd, SnapshotReader},
     pipeline::{
         context::TurnContext,
         disk::log_writer::LogWriter,
-        fatal::{end_process, or_end},
+        fatal::{end_process, or_exit},
         options::LogDisk,
         owners::Owners,
         peers::{Peers, SpaceShortage, back_off, capacity::installed_bytes_max, name_of},
@@ -36,8 +36,7 @@ use zkfast_tree::{SnapshotIndex, Tree, TreeConfig};
 use zkfast_wire::Zxid;
 use zkfast_zab::{Condition, Event, Health, LinkId, Node};
 
-/// The bytes of a snapshot that are read at a time.
-const PIECE_BYTES: usize = 256 << 10;
+const READ_BYTES: usize = 256 << 10;
 
 /// The highest ratio of a tree's memory to its snapshot's size. Ephemerals without data have it.
 const TREE_BYTES_FACTOR: u64 = 4;
@@ -74,7 +73,6 @@ impl Failure {
     }
 }
 
-/// A snapshot that was received.
 enum Contents {
     Loaded(Box<Tree>),
     /// The file is loaded after this server's tree is freed.
@@ -111,7 +109,7 @@ pub(in crate::pipeline) enum ReceivedSnapshot {
 /// Saves a copy of the transactions after `kept`, which are about to be truncated. A failure is only logged,
 /// so that a full disk does not keep the server out of its ensemble. Without `force_sync`, the leader may
 /// also lack acknowledged transactions.
-fn save_above<F: LogDisk>(
+fn save_copy_after<F: LogDisk>(
     context: &TurnContext,
     log: &LogWriter<F>,
     node: &Node,
@@ -205,12 +203,12 @@ impl<L: PeerLinks> Peers<L> {
         );
         shut_files(log, &mut store.state);
         let dirs = context.options.dirs.clone();
-        save_above(context, log, store.replication.node(), zxid, self.options.log.force_sync);
+        save_copy_after(context, log, store.replication.node(), zxid, self.options.log.force_sync);
         // With `forceSync=no`, commits may be truncated. The next start must not report them as lost.
-        if storable(&store.replication, log.appended()) > zxid {
+        if committed_to_store(&store.replication, log.appended()) > zxid {
             self.proof.store_now(&dirs.snapshots, zxid);
         }
-        or_end("a snapshot that must go cannot be removed", snapshot::remove_above(&dirs, zxid));
+        or_exit("a snapshot that must go cannot be removed", snapshot::remove_above(&dirs, zxid));
         let mut truncate_and_rebuild = || -> Result<(), Box<dyn std::error::Error>> {
             replay::truncate(&dirs, zxid)?;
             store.state.truncate_pending(zxid);
@@ -262,8 +260,8 @@ impl<L: PeerLinks> Peers<L> {
             );
         };
         log::info!("receiving a snapshot at {zxid} from {}", name_of(&self.links, link));
-        self.receiver.transfer = Some(Transfer { link, zxid, begun: Instant::now() });
-        let reports = self.receiver.reports.0.clone();
+        self.snapshot_receiver.transfer = Some(Transfer { link, zxid, begun: Instant::now() });
+        let reports = self.snapshot_receiver.reports.0.clone();
         let (dirs, config) = (context.options.dirs.clone(), self.options.tree.clone());
         let space = space_for_second_tree(context, &store.state);
         let bytes_max = installed_bytes_max(context, &store.replication);
@@ -290,14 +288,14 @@ impl<L: PeerLinks> Peers<L> {
         owners: &mut Owners<F>,
         role: &ServingRole,
     ) -> Option<ReceivedSnapshot> {
-        let Report { link, outcome } = self.receiver.reports.1.try_recv().ok()?;
-        let Some(transfer) = self.receiver.transfer.take_if(|transfer| transfer.link == link) else {
+        let Report { link, outcome } = self.snapshot_receiver.reports.1.try_recv().ok()?;
+        let Some(transfer) = self.snapshot_receiver.transfer.take_if(|transfer| transfer.link == link) else {
             log::info!("dropping a snapshot that was received: the link to its leader is gone");
             return Some(ReceivedSnapshot::Dropped);
         };
         let zxid = transfer.zxid;
         let installed = outcome.and_then(|(stored, contents, end)| {
-            let kept = match self.examine(&owners.store, &contents, zxid) {
+            let kept = match self.check_divergence(&owners.store, &contents, zxid) {
                 Ok(Some(kept)) => kept,
                 Ok(None) => {
                     owners.store.replication.queue_first(Event::Foreign { zxid });
@@ -333,7 +331,7 @@ impl<L: PeerLinks> Peers<L> {
 
     /// Checks the snapshot against the [divergence](super::divergence) rule, and returns `None` if it fails.
     /// Otherwise returns the zxid after which this server's own transactions must be saved in a copy.
-    fn examine(
+    fn check_divergence(
         &mut self,
         store: &ReplicatedStore,
         contents: &Contents,
@@ -376,7 +374,7 @@ impl<L: PeerLinks> Peers<L> {
                     "freeing this server's tree before the snapshot is loaded: its memory limit does not hold both"
                 );
                 free_tree(&mut store.state, &mut clients.fanout, self.options.tree.clone());
-                or_end("the leader's snapshot cannot be loaded", file.load(self.options.tree.clone(), zxid))
+                or_exit("the leader's snapshot cannot be loaded", file.load(self.options.tree.clone(), zxid))
             }
         };
         let node = store.replication.node();
@@ -385,19 +383,19 @@ impl<L: PeerLinks> Peers<L> {
             keep_wrong_files(&dirs, last);
             context.counters.data_repairs.increment();
         }
-        save_above(context, log, node, kept, self.options.log.force_sync);
+        save_copy_after(context, log, node, kept, self.options.log.force_sync);
         self.divergence.clear(context);
         if node.data().health().condition.is_recovering() || replay::truncate(&dirs, zxid).is_err() {
             // Damaged logs cannot be truncated, so all are removed. The stored health ensures that a crash
             // before the snapshot's rename leaves a recovering member.
             let lost = Health::new(Condition::Lost, last);
-            or_end("this member's state cannot be stored", self.health.store(context, lost));
-            or_end("the log cannot be removed", replay::truncate(&dirs, Zxid(i64::MIN)));
+            or_exit("this member's state cannot be stored", self.health.store(context, lost));
+            or_exit("the log cannot be removed", replay::truncate(&dirs, Zxid(i64::MIN)));
         }
         self.proof.store_now(&dirs.snapshots, node.data().proven().min(zxid));
         let bytes = stored.bytes;
-        or_end("the leader's snapshot cannot be installed", stored.adopt(&dirs));
-        or_end(
+        or_exit("the leader's snapshot cannot be installed", stored.adopt(&dirs));
+        or_exit(
             "the files that the leader's snapshot replaces cannot be removed",
             match context.options.snapshots.purges.as_ref().and_then(|mark| mark.default_purging()) {
                 Some(history) if history.is_zero() => snapshot::remove_superseded(&dirs, zxid),
@@ -436,7 +434,7 @@ fn store_snapshot(
 fn copy_snapshot(reader: &mut SnapshotReader, dirs: &DataDirs, zxid: Zxid) -> Result<StoredSnapshot, String> {
     let unwritable = |error| format!("it cannot be written to {}: {error}", dirs.snapshots.display());
     let mut snapshot = IncomingSnapshot::begin(dirs, zxid, reader.link().0).map_err(unwritable)?;
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut piece = vec![0; READ_BYTES];
     loop {
         match reader.read(&mut piece).map_err(|error| error.to_string())? {
             0 => return snapshot.finish().map_err(unwritable),

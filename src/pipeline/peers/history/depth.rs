@@ -7,8 +7,7 @@
 use std::collections::VecDeque;
 use zkfast_wire::Zxid;
 
-/// Bytes of log between two marks.
-const MARK_BYTES: u64 = 256 << 10;
+const MARK_SPACING_BYTES: u64 = 256 << 10;
 
 /// The marks cover 16 GiB of log. A longer DIFF costs more than any snapshot that fits in memory.
 const MARKS_MAX: usize = 65_536;
@@ -39,7 +38,7 @@ impl LogDepth {
     /// Counts appended records that end at `zxid`.
     pub(super) fn append(&mut self, zxid: Zxid, bytes: usize) {
         self.bytes += bytes as u64;
-        if self.marks.back().is_none_or(|(_, marked)| self.bytes - marked >= MARK_BYTES) {
+        if self.marks.back().is_none_or(|(_, marked)| self.bytes - marked >= MARK_SPACING_BYTES) {
             self.marks.push_back((zxid, self.bytes));
             if self.marks.len() > MARKS_MAX {
                 self.marks.pop_front();
@@ -47,7 +46,6 @@ impl LogDepth {
         }
     }
 
-    /// Records that the log was truncated after `zxid`.
     pub(super) fn truncate(&mut self, zxid: Zxid) {
         while self.marks.pop_back_if(|(marked, _)| *marked > zxid).is_some() {}
         self.bytes = self.marks.back().map_or(0, |(_, bytes)| *bytes);

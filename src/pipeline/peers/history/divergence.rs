@@ -69,7 +69,6 @@ impl Candidate<'_> {
     }
 }
 
-/// The objection to replacing `own` by `snapshot`, if there is one.
 fn objection(own: &Tree, snapshot: &Candidate<'_>, committed: Zxid, has_diverged: bool) -> Option<Objection> {
     if let Some(contradiction) = snapshot.contradiction_of(own, committed) {
         return Some(Objection::Contradicts(contradiction));

@@ -26,7 +26,7 @@ use crate::{
         options::{LogDisk, MemberOptions},
         owners::Owners,
         peers::name_of,
-        store::{ReplicatedStore, votes},
+        store::{ReplicatedStore, has_vote},
     },
     runtime::background::BackgroundTasks,
 };
@@ -85,11 +85,10 @@ pub(in crate::pipeline) struct History {
     /// The zxid and timestamp of the last transaction before the start.
     recovered: Option<(Zxid, i64)>,
     /// The link of a zkfast learner whose DIFF has just begun, and which needs the joint.
-    joining: Option<LinkId>,
+    awaits_joint: Option<LinkId>,
 }
 
 impl History {
-    /// Starts at the end of the recovered log.
     pub(super) fn new(options: &MemberOptions) -> Self {
         let last = options.recovered.tail.appended();
         Self {
@@ -104,13 +103,13 @@ impl History {
             holds: BTreeMap::new(),
             unreadable: Arc::new(i64::MIN.into()),
             recovered: options.config.health.last_time_ms.map(|time_ms| (last, time_ms)),
-            joining: None,
+            awaits_joint: None,
         }
     }
 
     /// Follows the packet DIFF to a zkfast learner. If no records follow, `end` is the joint.
     pub(super) fn begin_diff(&mut self, links: &mut impl PeerLinks, link: LinkId, end: Zxid) {
-        self.joining = Some(link);
+        self.awaits_joint = Some(link);
         self.send_joint(links, link, end);
     }
 
@@ -121,7 +120,6 @@ impl History {
             .is_some()
     }
 
-    /// Adds records that are appended to the log.
     pub(super) fn append(&mut self, batch: Proposals) {
         self.note_gap_before(batch.first());
         self.depth.append(batch.last(), batch.record_bytes());
@@ -155,7 +153,6 @@ impl History {
         self.holds.remove(&link);
     }
 
-    /// Records that the log was truncated after `zxid`.
     fn truncate(&mut self, zxid: Zxid) {
         self.recovered.take_if(|(last, _)| *last > zxid);
         self.window.truncate(zxid);
@@ -186,7 +183,11 @@ impl History {
     /// Otherwise: 1. A learner on a slow link lacks a few large records. 2. Live traffic queues behind them,
     /// until the link is closed. 3. It lacks even more, and its transfer starts again.
     #[inline]
-    pub(in crate::pipeline) fn near_from(&self, context: &TurnContext, event: &Event) -> Option<Zxid> {
+    pub(in crate::pipeline) fn live_traffic_from(
+        &self,
+        context: &TurnContext,
+        event: &Event,
+    ) -> Option<Zxid> {
         let link = continued_link(event)?;
         let is_recent =
             self.holds.get(&link).is_some_and(|(_, begun_ms)| context.now_ms < begun_ms + NEAR_MS);
@@ -217,7 +218,7 @@ impl History {
         committed: Zxid,
     ) -> io::Result<()> {
         let Owners { context, log, .. } = owners;
-        let reads_joint = self.joining.take() == Some(link) && !self.send_joint(links, link, after);
+        let reads_joint = self.awaits_joint.take() == Some(link) && !self.send_joint(links, link, after);
         let hold = self.purge_mark.hold(after);
         if through == committed {
             // Keep the logs for another stretch. Only the last stretch has uncommitted proposals.
@@ -296,7 +297,7 @@ impl History {
         assert!(applied == zxid, "the tree shows {applied}, not {zxid}");
         self.holds.insert(link, (self.purge_mark.hold(zxid), context.now_ms));
         let snapshot = state.snapshot();
-        if !links.server_at(link).is_some_and(|server| votes(replication, server)) {
+        if !links.server_at(link).is_some_and(|server| has_vote(replication, server)) {
             snapshot.make_optional();
         }
         let spool = Arc::new(Mutex::new(Spool::new(SnapshotSource::new(snapshot))));

@@ -43,12 +43,12 @@ pub(super) struct Pace {
     sent: u64,
     /// The appended bytes at the last piece, and when they last grew.
     last_appended: u64,
-    last_new: Option<Instant>,
+    last_write_at: Option<Instant>,
 }
 
 impl Pace {
     pub(super) fn new(now: Instant, appended: u64) -> Self {
-        Self { since: now, appended, sent: 0, last_appended: appended, last_new: None }
+        Self { since: now, appended, sent: 0, last_appended: appended, last_write_at: None }
     }
 
     /// The size of the next piece. The pipeline sends one piece in a turn, so short ones would fall behind
@@ -60,14 +60,15 @@ impl Pace {
 
     /// How long to wait after a piece of `bytes`. `appended` is the current value of [`Appended`].
     pub(super) fn pause(&mut self, bytes: usize, now: Instant, appended: u64) -> Duration {
-        let had_no_writes = self.last_new.is_none_or(|last_new| now - last_new >= WRITES_TIMEOUT);
+        let had_no_writes =
+            self.last_write_at.is_none_or(|last_write_at| now - last_write_at >= WRITES_TIMEOUT);
         if appended != self.last_appended {
             self.last_appended = appended;
-            self.last_new = Some(now);
+            self.last_write_at = Some(now);
         }
         if had_no_writes {
             (self.since, self.appended, self.sent) = (now, appended, 0);
-            if self.last_new != Some(now) {
+            if self.last_write_at != Some(now) {
                 return Duration::ZERO;
             }
         }

@@ -27,7 +27,6 @@ use zkfast_wire::Zxid;
 /// committed.
 const WRITE_EVERY_MS: u64 = 5000;
 
-/// The stored committed zxid, and the thread that writes it.
 #[derive(Debug)]
 pub(in crate::pipeline::peers) struct Proof {
     stored: Option<Zxid>,
@@ -45,7 +44,7 @@ impl<L: PeerLinks> Peers<L> {
     /// Starts a background write if one is due. Called at each tick of `zab`.
     pub(in crate::pipeline) fn store_proof_if_due<F: LogDisk>(&mut self, owners: &Owners<F>, has_role: bool) {
         let (context, proof) = (&owners.context, &mut self.proof);
-        let committed = storable(&owners.store.replication, owners.log.durable());
+        let committed = committed_to_store(&owners.store.replication, owners.log.durable());
         let now_ms = context.clock.now_ms();
         // A role has begun or ended.
         if std::mem::replace(&mut proof.was_idle, !has_role) == has_role {
@@ -90,7 +89,6 @@ impl Proof {
         self.writer.as_ref().filter(|(writer, _)| !writer.is_finished()).map(|(_, begun_ms)| *begun_ms)
     }
 
-    /// Stores the committed zxid synchronously.
     pub(in crate::pipeline::peers) fn store_now(&mut self, directory: &Path, committed: Zxid) {
         if let Some((writer, _)) = self.writer.take() {
             writer.wait();
@@ -104,7 +102,7 @@ impl Proof {
 /// The zxid to store for a log that is durable through `durable`, or 0 if none may be stored. A start treats
 /// a log that ends before the stored zxid as damaged. A recovering member must keep its old value, which is
 /// the evidence of its loss.
-pub(in crate::pipeline) fn storable(replication: &Replication, durable: Zxid) -> Zxid {
+pub(in crate::pipeline) fn committed_to_store(replication: &Replication, durable: Zxid) -> Zxid {
     let node = replication.node();
     if node.data().health().condition.has_forgotten() {
         Zxid::ZERO

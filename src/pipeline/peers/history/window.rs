@@ -24,7 +24,6 @@ impl Window {
         Self { batches: VecDeque::new(), bytes: 0, base }
     }
 
-    /// The last appended record.
     fn last(&self) -> Zxid {
         self.batches.back().map_or(self.base, Proposals::last)
     }
@@ -51,7 +50,6 @@ impl Window {
         }
     }
 
-    /// Drops the records after `zxid`.
     pub(super) fn truncate(&mut self, zxid: Zxid) {
         while self.batches.pop_back_if(|batch| batch.first() > zxid).is_some() {}
         if let Some(batch) = self.batches.back_mut() {

@@ -43,7 +43,7 @@ fn learner_touches_keep_sessions_alive() {
         "a server that does not lead expires no session"
     );
     fixture.lead();
-    leader(&mut fixture.pipeline.role).learners.own(moved, Owner::Learner(LinkId(2)));
+    leader(&mut fixture.pipeline.role).learners.set_owner(moved, Owner::Learner(LinkId(2)));
     fixture.pipeline.carry_out(touched);
     let expiring: Vec<_> =
         fixture.pipeline.owners.clients.sessions.deadlines().map(|(_, sessions)| sessions).collect();
@@ -84,7 +84,7 @@ fn old_connection_closes_on_first_touch_after_move() {
     fixture.make_session(session, 4000);
     let now_ms = fixture.pipeline.owners.context.clock.now_ms();
     fixture.pipeline.owners.clients.sessions.track(session, 4000, now_ms);
-    fixture.pipeline.owners.clients.sessions.connect_resumed(session, connection, 4000);
+    fixture.pipeline.owners.clients.sessions.attach_resumed(session, connection, 4000);
     fixture.pipeline.carry_out(Effect::RevalidateAsked { link: LINK, session, timeout_ms: 4000 });
     let moved_ms = fixture.pipeline.owners.context.clock.now_ms();
     let touch = |at_ms| Touched { connection, session, timeout_ms: 4000, at_ms, is_copy: false };
@@ -109,16 +109,18 @@ fn live_session_has_one_owner_and_closed_session_has_none() {
     fixture.make_session(alive, 4000);
     let (first, second) = (Owner::Learner(LinkId(1)), Owner::Learner(LinkId(2)));
     let (role, owners) = (leader(&mut fixture.pipeline.role), &mut fixture.pipeline.owners);
-    assert!(role.with(owners).may_write(alive, first) && !role.with(owners).may_write(alive, second));
-    assert!(!role.with(owners).may_write(alive, Owner::Here));
+    assert!(role.orderer(owners).may_write(alive, first) && !role.orderer(owners).may_write(alive, second));
+    assert!(!role.orderer(owners).may_write(alive, Owner::Here));
     assert!(
-        role.with(owners).may_write(over, first) && role.with(owners).may_write(over, second),
+        role.orderer(owners).may_write(over, first) && role.orderer(owners).may_write(over, second),
         "it is told by the order"
     );
     assert_eq!(role.learners.owners(), 1);
     // Its creation is not applied yet.
-    role.learners.own(starting, first);
-    assert!(role.with(owners).may_write(starting, first) && !role.with(owners).may_write(starting, second));
+    role.learners.set_owner(starting, first);
+    assert!(
+        role.orderer(owners).may_write(starting, first) && !role.orderer(owners).may_write(starting, second)
+    );
     for session in [alive, starting] {
         role.learners.forget_session(session);
     }
@@ -181,7 +183,7 @@ fn grace_period_ends_when_learner_reports() {
     let pipeline = fixture.alone();
     let clock = pipeline.owners.context.clock;
     pipeline.owners.clients.sessions.track(SESSION, TIMEOUT_MS, clock.now_ms());
-    leader(&mut pipeline.role).learners.own(SESSION, Owner::Learner(LINK));
+    leader(&mut pipeline.role).learners.set_owner(SESSION, Owner::Learner(LINK));
     let mut spared = 0;
     while pipeline.owners.store.state.pending_count() == 0 {
         time.pass(Duration::from_millis(1));
@@ -191,7 +193,7 @@ fn grace_period_ends_when_learner_reports() {
         // The first call is a late tick, which is put off.
         (0..2).for_each(|_| pipeline.owners.clients.sessions.begin_expiry(clock.now_ms()));
         pipeline.expire_sessions();
-        spared += u32::from(pipeline.owners.clients.sessions.spared_ms(SESSION).is_some());
+        spared += u32::from(pipeline.owners.clients.sessions.grace_since_ms(SESSION).is_some());
     }
     assert_eq!(spared, 1, "its client may have believed that it was connected");
 }
@@ -203,7 +205,7 @@ fn session_outlives_lease_of_silent_learner() {
     fixture.stop_time(2000);
     let pipeline = fixture.alone();
     let role = leader(&mut pipeline.role);
-    role.learners.own(SESSION, Owner::Learner(LINK));
+    role.learners.set_owner(SESSION, Owner::Learner(LINK));
     role.learners.note_report(LINK, 25_000);
     assert!(
         role.grace_ms(&pipeline.owners.context, &pipeline.owners.clients.sessions, SESSION, 40_000, 52_600)
@@ -251,7 +253,7 @@ fn longer_timeout_is_not_logged_for_closing_session() {
         let (role, owners) = (leader(&mut fixture.pipeline.role), &mut fixture.pipeline.owners);
         owners.store.replication =
             Replication::new(Node::alone(owners.store.state.last_applied()), Vec::new());
-        assert!(role.with(owners).revalidate(LINK, SESSION, 2 * TIMEOUT_MS));
+        assert!(role.orderer(owners).revalidate(LINK, SESSION, 2 * TIMEOUT_MS));
         if is_closing {
             owners.clients.sessions.begin_close(SESSION);
         }

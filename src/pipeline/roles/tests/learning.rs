@@ -14,7 +14,7 @@ const MOVED: Answer = Answer::Error(ErrorCode::SESSION_MOVED);
 
 fn claim(role: &mut ServingRole, owners: &mut Owners<LogDevice>, applied: &Applied) -> Option<ReplyAddress> {
     let ServingRole::Learner(learner) = role else { panic!("{role:?} is no learner") };
-    learner.with(owners).claim(applied, true)
+    learner.forwarder(owners).claim(applied, true)
 }
 
 /// The next epoch's role is established, with all that is applied. Returns the events that this leads to, but the heartbeat.
@@ -109,7 +109,7 @@ fn two_clients() -> (Fixture, [(SessionId, ReplyAddress); 2]) {
         ReplyAddress { connection: ConnectionId { slot: 8, ..reply_address(1).connection }, xid: Xid(1) };
     let clients = [(SessionId(5), reply_address(1)), (SessionId(6), other)];
     for (session, reply_to) in clients {
-        fixture.pipeline.owners.clients.sessions.connect_only(session, reply_to.connection);
+        fixture.pipeline.owners.clients.sessions.attach(session, reply_to.connection);
         let (op, body) = (OpCode::Delete, bytes::Bytes::new());
         let write = Write { reply_to, session, op, body, identities: [].into(), draft: None };
         forwarded(&mut fixture.pipeline.role).push(PendingRequest::Write(write));

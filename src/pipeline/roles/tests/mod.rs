@@ -57,7 +57,7 @@ fn outcome(role: ServingRole, submission: Submission) -> String {
     pipeline.owners.store.replication =
         Replication::new(Node::alone(pipeline.state().last_applied()), Vec::new());
     pipeline.role = role;
-    pipeline.owners.clients.sessions.connect_only(SESSION, reply_address(1).connection);
+    pipeline.owners.clients.sessions.attach(SESSION, reply_address(1).connection);
     pipeline.submit(0, submission);
     let mut seen = Vec::new();
     let mut see = |is_so: bool, what: &str| seen.extend(is_so.then(|| what.to_owned()));
@@ -166,7 +166,7 @@ fn pending_requests_are_dropped_when_role_ends() {
         connection,
         timeout_ms: TIMEOUT_MS,
     });
-    pipeline.owners.clients.sessions.connect_only(SessionId(8), connection);
+    pipeline.owners.clients.sessions.attach(SessionId(8), connection);
     pipeline.carry_out(Effect::StopServing);
     assert!(matches!(pipeline.role, ServingRole::Idle) && pipeline.owners.clients.held.is_empty());
     let applied = pipeline.owners.store.state.apply_next().header.zxid;
@@ -191,7 +191,7 @@ fn reinstated_core_gets_no_duplicate_transactions() {
     let (pipeline, connection) = (&mut fixture.pipeline, reply_address(1).connection);
     let owners = &mut pipeline.owners;
     owners.store.replication = Replication::new(Node::alone(zxid(4)), Vec::new());
-    owners.clients.sessions.connect_only(SESSION, connection);
+    owners.clients.sessions.attach(SESSION, connection);
     owners.clients.fanout.send(connection, Delivery::View(zxid(1)));
     for now_ms in (0..5000).step_by(10) {
         owners.clients.fanout.watch_cores(owners.store.state.tree(), 1 << 30, now_ms);
@@ -272,7 +272,7 @@ fn stale_touch_does_not_shorten_local_session() {
     let old = Touched { connection, session: SESSION, timeout_ms: 300, at_ms: 1200, is_copy: false };
     let pipeline = fixture.alone();
     pipeline.owners.clients.local.insert(LocalSessions::new(true, 100)).track(SESSION, 4000, 1300);
-    pipeline.owners.clients.sessions.connect_only(SESSION, reply_address(1).connection);
+    pipeline.owners.clients.sessions.attach(SESSION, reply_address(1).connection);
     pipeline.submit(0, Submission::Touch(vec![old]));
     pipeline.submit(0, Submission::Gone { connection, session: SESSION, heard: Some(old) });
     let local = pipeline.owners.clients.local.as_mut().expect("set above");

@@ -42,7 +42,6 @@ const CHECK_MS_MAX: u64 = CHECK_MS + 50;
 #[derive(Default)]
 pub(in crate::pipeline) struct Fanout {
     cores: Vec<CorePort>,
-    /// Steps of the batch that is being built.
     steps: Vec<Step>,
     /// The sent batches, oldest first. Their memory is reused when all cores have dropped them.
     sent: VecDeque<Arc<CommitBatch>>,
@@ -136,7 +135,6 @@ impl Fanout {
 
     // To all cores
 
-    /// Sends each core a delivery of its own.
     pub(in crate::pipeline) fn send_to_each(&mut self, mut delivery: impl FnMut(u16) -> Delivery) {
         for (core, index) in self.cores.iter_mut().zip(0..) {
             core.push_and_wake(delivery(index));
@@ -190,7 +188,6 @@ impl Fanout {
 
     // Batches
 
-    /// Adds an applied transaction to the batch that is being built.
     #[inline]
     pub(in crate::pipeline) fn add_step(&mut self, step: Step) {
         if let Some((reply_to, _)) = &step.answer {
@@ -294,7 +291,6 @@ impl Fanout {
 
     // Cores that lag or stall
 
-    /// Deliveries that wait because a lane is full.
     pub(in crate::pipeline) fn overflow_count(&self) -> usize {
         self.cores.iter().map(CorePort::overflow_count).sum()
     }
@@ -371,10 +367,11 @@ impl Fanout {
         self.cores[core].is_evicted()
     }
 
-    /// Reinstates an evicted core that runs again. Returns false if the core is not evicted.
+    /// Reinstates an evicted core that runs again. Returns false after a duplicate notice.
     pub(in crate::pipeline) fn reinstate(&mut self, core: usize, applied_bytes: u64) -> bool {
-        let was_evicted = self.cores[core].reinstate(applied_bytes);
+        let was_evicted = self.is_evicted(core);
         if was_evicted {
+            self.cores[core].reinstate(applied_bytes);
             log::info!(
                 "client core {core} runs again after a stall; its clients are disconnected and can reconnect"
             );
@@ -393,7 +390,6 @@ impl Fanout {
         self.cores.is_empty()
     }
 
-    /// Asserts the invariants that hold between turns.
     pub(in crate::pipeline) fn check(&self) {
         self.cores.iter().for_each(CorePort::check);
         assert!(self.sent.len() <= BATCHES_KEPT + 1);

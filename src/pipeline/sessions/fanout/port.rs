@@ -22,15 +22,12 @@ const LOGGED_MS: u64 = 1000;
 /// Writes wait once a paused core's overflow is so many times as long as its lane.
 pub(super) const OVERFLOW_LANES: usize = 16;
 
-/// One client core's lanes and overflow queue.
 #[derive(Debug)]
 pub(super) struct CorePort {
     pub(super) lanes: PipelineLanes,
-    /// The deliveries that did not fit into the lane.
     overflow: VecDeque<Delivery>,
-    /// The number of deliveries that were pushed into the lane.
-    pushed: u64,
-    /// How many of them had been taken at the last check.
+    pushed_count: u64,
+    /// How many of the pushed deliveries had been taken at the last check.
     taken: u64,
     /// The positions in the lane that the core has not reached, oldest first. Each is a count of deliveries,
     /// and the applied bytes at that time.
@@ -62,7 +59,7 @@ impl CorePort {
         Self {
             lanes,
             overflow: VecDeque::new(),
-            pushed: 0,
+            pushed_count: 0,
             taken: 0,
             marks: VecDeque::new(),
             passed_bytes: 0,
@@ -105,7 +102,7 @@ impl CorePort {
 
     fn push_to_lane(&mut self, delivery: Delivery) -> Result<(), Delivery> {
         self.lanes.deliveries.push(delivery)?;
-        self.pushed += 1;
+        self.pushed_count += 1;
         Ok(())
     }
 
@@ -151,8 +148,8 @@ impl CorePort {
     /// The memory of the transactions that the core has not taken yet. The lane bounds only their batches,
     /// not their bytes. A sleeping core is woken at 1/4 of `bytes_max`.
     pub(super) fn lag_bytes(&mut self, applied_bytes: u64, bytes_max: u64) -> u64 {
-        let taken = self.pushed - self.lanes.deliveries.len() as u64;
-        let issued = if self.is_evicted() { taken } else { self.pushed + self.overflow.len() as u64 };
+        let taken = self.pushed_count - self.lanes.deliveries.len() as u64;
+        let issued = if self.is_evicted() { taken } else { self.pushed_count + self.overflow.len() as u64 };
         if issued == taken {
             self.marks.clear();
             self.passed_bytes = applied_bytes;
@@ -171,7 +168,7 @@ impl CorePort {
     /// because it may merely sleep through deliveries for which no client waits.
     pub(super) fn watch_progress(&mut self, index: u16, elapsed_ms: u64) {
         let waiting = self.lanes.deliveries.len() as u64;
-        let (taken, before_ms) = (self.pushed - waiting, self.stalled_ms.take());
+        let (taken, before_ms) = (self.pushed_count - waiting, self.stalled_ms.take());
         if std::mem::replace(&mut self.taken, taken) == taken && waiting > 0 {
             self.must_wake = true;
             self.stalled_ms = Some(before_ms.map_or(0, |before_ms| before_ms + elapsed_ms));
@@ -227,7 +224,7 @@ impl CorePort {
         let eviction = self.eviction.as_mut()?;
         if !eviction.is_notified && self.lanes.deliveries.push(Delivery::StartOver).is_ok() {
             eviction.is_notified = true;
-            self.pushed += 1;
+            self.pushed_count += 1;
             self.must_wake = true;
         }
         if applied_bytes - eviction.keeps_since_bytes? < kept_bytes_max {
@@ -240,19 +237,15 @@ impl CorePort {
         Some(!is_idle)
     }
 
-    /// Reinstates a core that runs again and has closed its connections. Returns false if it is not evicted,
-    /// as after a duplicate notice.
-    pub(super) fn reinstate(&mut self, applied_bytes: u64) -> bool {
-        let was_evicted = self.eviction.take().is_some();
-        if was_evicted {
-            self.awaits_stop_ack = false;
-            (self.passed_bytes, self.stalled_ms) = (applied_bytes, None);
-        }
-        was_evicted
+    /// Reinstates an evicted core that runs again and has closed its connections.
+    pub(super) fn reinstate(&mut self, applied_bytes: u64) {
+        self.eviction = None;
+        self.awaits_stop_ack = false;
+        (self.passed_bytes, self.stalled_ms) = (applied_bytes, None);
     }
 
     pub(super) fn check(&self) {
-        assert!(self.taken <= self.pushed);
+        assert!(self.taken <= self.pushed_count);
         assert!(!self.is_evicted() || self.overflow.is_empty(), "nothing is kept for an evicted core");
     }
 }
