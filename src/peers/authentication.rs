@@ -24,7 +24,7 @@ use zkfast_tls::{
     quorum::{
         exchange::Exchange,
         port::Port,
-        security::{Admitted, Errand, LinkSecurity, log_login},
+        security::{Admitted, CallOptions, LinkSecurity, log_login},
     },
 };
 use zkfast_wire::vote::Greeting;
@@ -81,7 +81,7 @@ pub(super) enum FinishedHandshake {
 /// The side of a handshake. `members` are the members' host names, for verifying a caller.
 enum Task {
     Accept { port: Port, members: Vec<String> },
-    Call(Errand),
+    Call(CallOptions),
 }
 
 struct HandshakeJob {
@@ -167,10 +167,10 @@ impl PeerAuthenticator {
         &mut self,
         owner: DialOwner,
         opened: Opened,
-        errand: Errand,
+        call_options: CallOptions,
         deadline: Instant,
     ) -> io::Result<HandshakeId> {
-        let id = self.submit(&opened, Task::Call(errand), deadline)?;
+        let id = self.submit(&opened, Task::Call(call_options), deadline)?;
         self.calls.insert(id, (owner, opened));
         Ok(id)
     }
@@ -285,8 +285,8 @@ impl HandshakeWorker {
                     .security
                     .identify(&mut exchange, port, &members)
                     .inspect_err(|_| drop(exchange.leave())),
-                Task::Call(errand) => {
-                    self.security.call(&mut exchange, &errand).map(|()| Admitted::default())
+                Task::Call(call_options) => {
+                    self.security.call(&mut exchange, &call_options).map(|()| Admitted::default())
                 }
             };
             let outcome = outcome.map(|peer| (peer, exchange.received));

@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_config::{ensemble::HostPort, limits};
-use zkfast_tls::quorum::security::Errand;
+use zkfast_tls::quorum::security::CallOptions;
 
 /// The delay before the next address is tried while one does not respond (RFC 8305, "Connection Attempt
 /// Delay").
@@ -75,7 +75,7 @@ pub(super) struct Dial {
     next_attempt_at: Option<Instant>,
     last_failure: Option<DialFailure>,
     /// The input of the security handshake: the expected hosts, and any greeting.
-    errand: Errand,
+    call_options: CallOptions,
     /// The handshake that a thread is running on an established connection. No other address is tried meanwhile.
     handshake: Option<HandshakeId>,
 }
@@ -85,7 +85,7 @@ impl Dial {
     pub(super) fn start(
         owner: DialOwner,
         hosts: Vec<HostPort>,
-        errand: Errand,
+        call_options: CallOptions,
         context: &mut LinkContext,
     ) -> Self {
         let timeout = match owner {
@@ -103,7 +103,7 @@ impl Dial {
             attempts: Vec::new(),
             next_attempt_at: None,
             last_failure: None,
-            errand,
+            call_options,
             handshake: None,
         };
         for host in hosts {
@@ -198,7 +198,12 @@ impl Dial {
             );
         }
         let address = opened.address;
-        match context.authenticator.start_outgoing(self.owner, opened, self.errand.clone(), self.deadline) {
+        match context.authenticator.start_outgoing(
+            self.owner,
+            opened,
+            self.call_options.clone(),
+            self.deadline,
+        ) {
             Ok(handshake) => self.handshake = Some(handshake),
             Err(error) => self.fail(address, &error),
         }

@@ -28,7 +28,7 @@ use zkfast_config::{
     ensemble::{HostPort, PeerAddress},
     limits,
 };
-use zkfast_tls::quorum::security::Errand;
+use zkfast_tls::quorum::security::CallOptions;
 use zkfast_wire::{Notification, ServerId, extension, frame, vote::Greeting};
 use zkfast_zab::Event;
 
@@ -354,8 +354,12 @@ impl ElectionPort {
             // Verify the peer against its configured hosts, if any, rather than those that it announced itself.
             let hosts =
                 host_names(if peer.configured.is_empty() { &peer.announced } else { &peer.configured });
-            let errand = Errand { hosts, greeting: own_greeting(context), is_knock: context.options.me < id };
-            peer.start_dial(Dial::start(DialOwner::Peer(id), peer.addresses(), errand, context), context.now);
+            let call_options =
+                CallOptions { hosts, greeting: own_greeting(context), is_knock: context.options.me < id };
+            peer.start_dial(
+                Dial::start(DialOwner::Peer(id), peer.addresses(), call_options, context),
+                context.now,
+            );
         }
         let Some(dial) = &mut peer.dial else { return };
         if let Err(failure) = dial.progress(context) {

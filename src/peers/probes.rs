@@ -22,7 +22,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use zkfast_tls::quorum::security::Errand;
+use zkfast_tls::quorum::security::CallOptions;
 use zkfast_wire::ServerId;
 
 /// The following intervals are counted in ticks. A tick is tickTime, clamped to these bounds.
@@ -109,8 +109,9 @@ impl Prober {
                 let addresses = learner_addresses(id, None, context);
                 // With `is_knock` the connection is shut down cleanly, which shows whether the certificate
                 // was rejected.
-                let errand = Errand { hosts: host_names(&addresses), greeting: Vec::new(), is_knock: true };
-                target.dial = Some(Dial::start(DialOwner::Probe(id), addresses, errand, context));
+                let call_options =
+                    CallOptions { hosts: host_names(&addresses), greeting: Vec::new(), is_knock: true };
+                target.dial = Some(Dial::start(DialOwner::Probe(id), addresses, call_options, context));
             }
             if let Some(Err(failure)) = target.dial.as_mut().map(|dial| dial.progress(context)) {
                 let signs = [target.called_at, election.received_at(id), quorum.received_at(id)];

@@ -32,7 +32,7 @@ use std::{
 use zkfast_config::{ensemble::HostPort, limits};
 use zkfast_tls::{
     SharedStream,
-    quorum::{port::Port, security::Errand},
+    quorum::{port::Port, security::CallOptions},
 };
 use zkfast_wire::{
     Packet, ServerId, Zxid, quorum,
@@ -234,8 +234,8 @@ impl QuorumPort {
             dial.cancel(context);
         }
         let hosts = learner_addresses(leader, observer_port, context);
-        let errand = Errand { hosts: host_names(&hosts), ..Errand::default() };
-        self.dial = Some((leader, Dial::start(DialOwner::Learner, hosts, errand, context)));
+        let call_options = CallOptions { hosts: host_names(&hosts), ..CallOptions::default() };
+        self.dial = Some((leader, Dial::start(DialOwner::Learner, hosts, call_options, context)));
     }
 
     pub(super) fn dial_event(&mut self, event: DialEvent, context: &mut LinkContext) {

@@ -198,7 +198,7 @@ fn take_turns(
     loop {
         let work = state.pipeline.work(&state.stop)?;
         if let Some(due) = state.pipeline.owners.log.take_due() {
-            state.pipeline.owners.context.counters.activity.go_on(Doing::Writing);
+            state.pipeline.owners.context.counters.activity.switch_to(Doing::Writing);
             handoff.park(state);
             if is_standby {
                 handoff.changed.notify_all();

@@ -649,7 +649,7 @@ impl<F: LogDisk> Pipeline<F> {
     /// Sleeps until there is work, after busy-polling for it if that is expected soon.
     pub(super) fn wait(&mut self, bell: &WakeSource, stop: &StopFlag) {
         let context = &self.owners.context;
-        context.counters.activity.go_on(Doing::Asleep);
+        context.counters.activity.switch_to(Doing::Asleep);
         if !context.options.busy_polls {
             return self.sleep(bell, stop);
         }

@@ -90,8 +90,8 @@ fn open_admin_server(
     log_url("AdminServer", https, address, &cfg.admin.commands);
     // With admin.commandURL=/, the list of commands takes the console's place.
     if !cfg.admin.commands.is_empty() {
-        let is_any = address.ip().is_unspecified();
-        let host = if is_any { format!("localhost:{}", address.port()) } else { address.to_string() };
+        let is_wildcard = address.ip().is_unspecified();
+        let host = if is_wildcard { format!("localhost:{}", address.port()) } else { address.to_string() };
         log::info!("web console: {}://{host}/", scheme(https));
     }
     Some((listener, login.ok()))

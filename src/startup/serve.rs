@@ -328,7 +328,7 @@ impl Cores {
         }
 
         let inboxes = clients.inboxes;
-        let acceptor = ClientAcceptor::new(core_config, Arc::clone(&shared), registry.reception());
+        let acceptor = ClientAcceptor::new(core_config, Arc::clone(&shared), registry.acceptor_counters());
         // A single client core may accept connections itself, unless a reconfig may move the client port.
         let may_move = options.ensemble.is_some() && cfg.member.reconfig_enabled;
         let accepting_cores = if may_move { &mut [] } else { &mut clients.cores[..] };

@@ -125,10 +125,10 @@ mod tests {
         assert_eq!(activity(&core, 7000), "has not begun");
         core.turn(5000);
         assert_eq!(activity(&core, 5001), "turning");
-        core.go_on(Doing::Asleep);
+        core.switch_to(Doing::Asleep);
         assert_eq!(activity(&core, 5000 + STALL_MS - 1), "asleep");
         assert_eq!(activity(&core, 8000), "NOT SEEN for 3000 ms, was asleep");
-        core.go_on(Doing::Writing);
+        core.switch_to(Doing::Writing);
         assert_eq!(activity(&core, 8000), "NOT SEEN for 3000 ms, was writing to the log");
     }
 

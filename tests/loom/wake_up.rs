@@ -1,4 +1,4 @@
-//! A core never sleeps through a delivery that concerns it: the doorbell, a lane's debt and the watch masks.
+//! A core never sleeps through a delivery that concerns it: the doorbell, a lane's state and the watch masks.
 //!
 //! No thread blocks. A consumer returns whether it would sleep, and then its bell must have rung.
 
@@ -24,9 +24,9 @@ impl Wiring {
         Self { sender, receiver, bell }
     }
 
-    fn owing() -> Self {
+    fn incomplete() -> Self {
         let wiring = Self::new();
-        wiring.sender.owe();
+        wiring.sender.mark_incomplete();
         wiring
     }
 
@@ -39,9 +39,9 @@ impl Wiring {
         self.sender.ring();
     }
 
-    fn push_and_pay(&self) {
+    fn push_and_complete(&self) {
         self.push();
-        self.sender.pay();
+        self.sender.mark_complete();
     }
 
     fn sleeps_if(&self, is_idle: impl FnOnce() -> bool) -> bool {
@@ -91,22 +91,22 @@ fn lazy_push_wakes_the_consumer_after_a_doze() {
     race(Wiring::new, producer, consumer, Wiring::check_woken);
 }
 
-fn payment_wakes_a_waiting_consumer() {
-    let consumer = |wiring: &Wiring| wiring.sleeps_if(|| !wiring.receiver.is_whole());
-    race(Wiring::owing, Wiring::push_and_pay, consumer, Wiring::check_woken);
+fn completion_wakes_a_waiting_consumer() {
+    let consumer = |wiring: &Wiring| wiring.sleeps_if(|| !wiring.receiver.is_complete());
+    race(Wiring::incomplete, Wiring::push_and_complete, consumer, Wiring::check_woken);
 }
 
 /// A client of the first core has seen a batch. The second core must find it too, or know that it lags.
-fn whole_lane_has_what_another_core_has_seen() {
+fn complete_lane_has_what_another_core_has_seen() {
     race(
         || [Wiring::new(), Wiring::new()],
         |[first, second]| {
-            second.sender.owe();
-            first.push_and_pay();
-            second.push_and_pay();
+            second.sender.mark_incomplete();
+            first.push_and_complete();
+            second.push_and_complete();
         },
         |[first, second]| {
-            first.receiver.pop().is_some() && second.receiver.is_whole() && second.receiver.is_empty()
+            first.receiver.pop().is_some() && second.receiver.is_complete() && second.receiver.is_empty()
         },
         |_, (), is_stale| assert!(!is_stale, "a core serves a stale read"),
     );
@@ -119,15 +119,15 @@ fn lanes_lose_no_wake_up() {
         cleared_flag_hides_no_push,
         push_wakes_the_consumer_after_a_timeout,
         lazy_push_wakes_the_consumer_after_a_doze,
-        payment_wakes_a_waiting_consumer,
-        whole_lane_has_what_another_core_has_seen,
+        completion_wakes_a_waiting_consumer,
+        complete_lane_has_what_another_core_has_seen,
     ];
     let unneeded = [
         // The flag publishes no data.
         "ring_unless: swap",
         "ring_always: store",
-        // The push to the other lane publishes the debt.
-        "owe: store",
+        // The push to the other lane publishes the mark.
+        "mark_incomplete: store",
     ];
     check_orderings("crates/runtime/src/runtime/lanes.rs", &models, &unneeded);
 }

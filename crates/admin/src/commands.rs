@@ -7,7 +7,7 @@ use crate::metrics::{
     four_letter::{Needs, Word},
     snapshot::{ConnectionStatus, Mode, QuorumStatus, StatusSnapshot, server_state},
 };
-use crate::output::catalog::{self, Value as Number, decimal, fractional_ms, whole_ms};
+use crate::output::catalog::{self, Value as Number, decimal, fractional_ms, total_ms};
 use crate::reply::{JsonReply, refusal, success};
 use serde::Serialize;
 use serde_json::Value;
@@ -410,9 +410,9 @@ fn server_stats(facts: &Facts<'_>) -> ServerFields {
             provider_null: false,
             server_state: server_state(status.mode, status.quorum.as_ref()),
             outstanding_requests: status.outstanding,
-            min_latency: whole_ms(latency.min()),
+            min_latency: total_ms(latency.min()),
             avg_latency: rounded(fractional_ms(latency.mean())),
-            max_latency: whole_ms(latency.max()),
+            max_latency: total_ms(latency.max()),
             data_dir_size,
             log_dir_size,
             last_processed_zxid: status.last_zxid.0,

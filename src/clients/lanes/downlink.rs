@@ -52,15 +52,15 @@ impl Downlink {
         self.rest.is_some() || self.backlog.blocks_lane
     }
 
-    /// Records a drain of the lane. `was_whole` is whether the lane was whole before the drain.
-    pub(crate) fn note_drained(&mut self, was_whole: bool) {
-        self.is_lagging = !was_whole && !Mutation::BehindUnnoticed.is_on() || self.is_interrupted();
+    /// Records a drain of the lane. `was_complete` is whether the lane was complete before the drain.
+    pub(crate) fn note_drained(&mut self, was_complete: bool) {
+        self.is_lagging = !was_complete && !Mutation::BehindUnnoticed.is_on() || self.is_interrupted();
         self.may_delay = self.is_lagging || !self.backlog.is_empty();
     }
 
-    /// Whether a turn has deliveries or a backlog to handle, or would end the lag. A lane is *whole* if it
+    /// Whether a turn has deliveries or a backlog to handle, or would end the lag. A lane is *complete* if it
     /// holds all that the pipeline has delivered to any core.
     pub(crate) fn has_work(&self) -> bool {
-        !self.is_empty() || !self.backlog.is_empty() || self.is_lagging && self.lane.is_whole()
+        !self.is_empty() || !self.backlog.is_empty() || self.is_lagging && self.lane.is_complete()
     }
 }

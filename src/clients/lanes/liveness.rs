@@ -94,9 +94,9 @@ impl Liveness {
             }
             self.lane.push(touches).expect("a slot was free, and the lane has one producer");
         }
-        // While the lane is marked as incomplete (`owe`), the pipeline expires no session.
+        // While the lane is marked as incomplete, the pipeline expires no session.
         self.has_late_touch = !self.touched.is_empty();
-        if self.has_late_touch { self.lane.owe() } else { self.lane.pay() }
+        if self.has_late_touch { self.lane.mark_incomplete() } else { self.lane.mark_complete() }
     }
 
     /// Starts a sweep. Returns the time from which idleness counts. That restarts after a pause of this process, because

@@ -46,11 +46,11 @@ impl Core {
     /// Handles the deliveries in the lane. Returns whether there were any.
     pub fn drain(&mut self) -> bool {
         // Checked before draining: if true, the lane holds every write that any client had seen when the last bytes arrived.
-        let was_whole = self.downlink.lane.is_whole();
+        let was_complete = self.downlink.lane.is_complete();
         let has_any = self.take_deliveries();
-        self.downlink.note_drained(was_whole);
+        self.downlink.note_drained(was_complete);
         // The pipeline may have deliveries that did not fit into the lane.
-        if has_any && !self.downlink.lane.is_whole() {
+        if has_any && !self.downlink.lane.is_complete() {
             self.uplink.note_free_slots();
         }
         has_any

@@ -78,7 +78,7 @@ fn lagging_core_holds_requests_until_caught_up() {
     story.ask(id, 1, &create("/a"));
     story.core.end_turn();
     std::mem::forget(story.bells[0].fall_asleep(|| true));
-    story.deliveries.owe();
+    story.deliveries.mark_incomplete();
     story.deliver(Delivery::View(story.last));
     story.core.drain();
     story.core.received(newcomer, &connect(SessionId(0), &[], Zxid(story.last.0 + 1)));
@@ -88,7 +88,7 @@ fn lagging_core_holds_requests_until_caught_up() {
     story.ask(id, 2, &get("/a", false));
     assert_eq!((story.got(id).len(), story.phase(newcomer)), (1, Phase::Fresh));
     assert!(!story.core.has_deliveries(), "it may sleep");
-    story.deliveries.pay();
+    story.deliveries.mark_complete();
     assert!(story.core.has_deliveries());
     story.core.drain();
     story.core.end_turn();

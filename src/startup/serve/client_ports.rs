@@ -61,7 +61,7 @@ pub(super) fn log_as_apache(cfg: &Config, ports: &[ClientPort]) {
 
 /// Formats the address of the configured `host` as Java's `InetSocketAddress` does: the name, unless it is a literal, and `/IP:PORT`.
 fn java_text(host: Option<&str>, bound: SocketAddr) -> String {
-    let (name, ip) = match (host, host.and_then(zoo_cfg::literal)) {
+    let (name, ip) = match (host, host.and_then(zoo_cfg::ip_literal)) {
         (None, _) if bound.ip().is_unspecified() => ("0.0.0.0", Ipv4Addr::UNSPECIFIED.into()),
         (_, Some(any)) if any.is_unspecified() && bound.ip().is_unspecified() => ("", any),
         (Some(name), None) => (name, bound.ip()),

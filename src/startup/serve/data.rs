@@ -71,7 +71,7 @@ pub(super) fn open(
     }
     let growth = start_prefaulting();
     let is_member = options.ensemble.is_some();
-    let may_form_ensemble = directories::is_vouched(&cfg.storage, dirs);
+    let may_form_ensemble = directories::is_declared_new(&cfg.storage, dirs);
     // Each call draws a new hash seed.
     let tree_config = || TreeConfig { growth: growth.clone(), ..directories::tree_config(cfg, is_member) };
     let recovery = directories::recovery_options(cfg, is_member, may_form_ensemble);
@@ -150,7 +150,7 @@ pub(super) fn open(
     };
     let loaded = recovered.snapshot.as_ref();
     let start = StartStatus {
-        whole_ms: recovered.elapsed.as_millis() as u64,
+        total_ms: recovered.elapsed.as_millis() as u64,
         snapshot_ms: loaded.map_or(0, |used| used.elapsed.as_millis() as u64),
         records: recovered.replayed.records,
     };

@@ -40,7 +40,7 @@ pub(crate) fn decimal(number: f64) -> String {
 }
 
 /// Nanoseconds as whole milliseconds, rounded.
-pub(crate) fn whole_ms(ns: u64) -> u64 {
+pub(crate) fn total_ms(ns: u64) -> u64 {
     (ns + 500_000) / 1_000_000
 }
 
@@ -248,7 +248,7 @@ mod tests {
             let shown = lines.into_iter().filter(|(name, _)| of_start(name));
             shown.map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>()
         };
-        let shown = text(Some(StartStatus { whole_ms: 30, snapshot_ms: 20, records: 7 }));
+        let shown = text(Some(StartStatus { total_ms: 30, snapshot_ms: 20, records: 7 }));
         for line in [
             "avg_dbinittime 30.0",
             "cnt_dbinittime 1",

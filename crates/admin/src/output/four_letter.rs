@@ -1,6 +1,6 @@
 //! Renders the answers to four-letter commands, in Apache's words (rows O43, O72-O87).
 
-use super::catalog::{self, decimal, fractional_ms, whole_ms};
+use super::catalog::{self, decimal, fractional_ms, total_ms};
 use crate::metrics::{
     environment,
     four_letter::Word,
@@ -82,9 +82,9 @@ fn srvr(status: &StatusSnapshot, with_clients: bool) -> String {
         out,
         "Latency min/avg/max: {}/{}/{}\nReceived: {}\nSent: {}\nConnections: {}\nOutstanding: {}\nZxid: {}\n\
          Mode: {}\nNode count: {}\n",
-        whole_ms(latency.min()),
+        total_ms(latency.min()),
         decimal(fractional_ms(latency.mean())),
-        whole_ms(latency.max()),
+        total_ms(latency.max()),
         status.totals.received(),
         status.totals.sent(),
         status.connections_open,

@@ -17,7 +17,7 @@ use crate::{
 };
 use hyper::StatusCode;
 use std::sync::Arc;
-use zkfast_config::{ensemble::HostPort, zoo_cfg::is_any};
+use zkfast_config::{ensemble::HostPort, zoo_cfg::is_wildcard};
 use zkfast_host::history::{HistoryVisitor, ZnodeSearch};
 use zkfast_wire::{Acl, Perms, Zxid};
 
@@ -62,7 +62,7 @@ async fn search(call: HttpCall<'_>, job: &Job) -> Result<Answer, HttpError> {
     // The thread holds the permit, so a caller that disconnects cannot start a second search.
     let searched = tokio::task::spawn_blocking(move || {
         let may_read = |acl: &[Acl<'_>]| rights.allow(acl, Perms::READ);
-        let page = search.run(&HistoryVisitor { may_read: &may_read, may_read_today, today: current_stat });
+        let page = search.run(&HistoryVisitor { may_read: &may_read, may_read_today, current_stat });
         let json = page.map(|page| json_bytes(&success("history").prepend(page)));
         memory::give_back();
         json.map(|json| json_content(body_holding(json, permit)))
@@ -77,7 +77,7 @@ pub(crate) fn client_address(service: &Service) -> Option<String> {
     let settings = service.setup.registry.status(Word::Srvr).settings;
     let ports = [settings.client_port, settings.secure_port];
     ports.into_iter().zip([&service.cfg.listen.host, &service.cfg.tls.host]).find_map(|(port, host)| {
-        let host = host.clone().filter(|host| !is_any(host)).unwrap_or("localhost".to_owned());
+        let host = host.clone().filter(|host| !is_wildcard(host)).unwrap_or("localhost".to_owned());
         Some(HostPort { host, port: port.try_into().ok()? }.to_string())
     })
 }

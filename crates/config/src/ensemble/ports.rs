@@ -2,7 +2,7 @@
 //! rule.
 
 use super::{Member, PeerAddress};
-use crate::zoo_cfg::is_any;
+use crate::zoo_cfg::is_wildcard;
 
 /// One listening socket of a server.
 struct PortUse {
@@ -15,7 +15,7 @@ struct PortUse {
 impl PortUse {
     fn new(purpose: &'static str, host: &str, port: u16) -> Self {
         let address = PeerAddress { host: host.to_owned(), quorum_port: port, election_port: port };
-        Self { purpose, host: (!is_any(host)).then(|| address.canonical_host()), port }
+        Self { purpose, host: (!is_wildcard(host)).then(|| address.canonical_host()), port }
     }
 
     fn conflicts_with(&self, other: &Self) -> bool {

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     sources::properties,
-    zoo_cfg::{is_any, literal},
+    zoo_cfg::{ip_literal, is_wildcard},
 };
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_wire::{ErrorCode, ServerId, ensemble::secure_port, request::ReconfigRequest};
@@ -184,7 +184,7 @@ pub fn changed_line_with_repeated_port(current: &Ensemble, next: &Ensemble) -> O
 
 /// Whether the line has a wildcard for its host. In Docker each server's own line often has.
 pub fn has_wildcard_host(member: &Member) -> bool {
-    member.addresses.iter().any(|address| is_any(&address.host))
+    member.addresses.iter().any(|address| is_wildcard(&address.host))
 }
 
 /// A member with a wildcard host, in an ensemble on several hosts. A reconfig gives all servers the same
@@ -197,7 +197,7 @@ pub fn unreachable_member(ensemble: &Ensemble) -> Option<ServerId> {
 
 /// A wildcard or loopback address refers to a different machine on each host.
 fn is_local(host: &str) -> bool {
-    is_any(host) || host == "localhost" || literal(host).is_some_and(|ip| ip.is_loopback())
+    is_wildcard(host) || host == "localhost" || ip_literal(host).is_some_and(|ip| ip.is_loopback())
 }
 
 fn share_an_address(one: &Member, other: &Member) -> bool {

@@ -16,7 +16,7 @@ use super::{
     admin, member,
     parse::{suggested_boolean, without_comment},
     row::{Guard, KeyReader, KeyRow},
-    server::is_any,
+    server::is_wildcard,
     tls,
 };
 use crate::{
@@ -262,5 +262,5 @@ fn unquoted(text: &str) -> &str {
 
 /// Whether an address or a list is neither empty nor the wildcard.
 fn restricts(value: &str) -> bool {
-    !unquoted(value).is_empty() && !is_any(unquoted(value))
+    !unquoted(value).is_empty() && !is_wildcard(unquoted(value))
 }

@@ -228,12 +228,12 @@ fn memory_limit(reader: &KeyReader, key: &str) -> MemoryLimit {
 
 /// Parses `host` as an IP address, with or without brackets; `None` for a host name or an address with a
 /// zone.
-pub fn literal(host: &str) -> Option<IpAddr> {
+pub fn ip_literal(host: &str) -> Option<IpAddr> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     bare.parse().ok().map(|address: IpAddr| address.to_canonical())
 }
 
 /// Whether `host` is a wildcard, which stands for all addresses of the machine.
-pub fn is_any(host: &str) -> bool {
-    literal(host).is_some_and(|address| address.is_unspecified())
+pub fn is_wildcard(host: &str) -> bool {
+    ip_literal(host).is_some_and(|address| address.is_unspecified())
 }

@@ -28,7 +28,7 @@ use crate::{
 
 mod reading;
 
-pub use crate::keys::server::{is_any, literal};
+pub use crate::keys::server::{ip_literal, is_wildcard};
 pub use reading::ConfigReading;
 
 /// The server ids that `extendedTypesEnabled` allows. Session ids begin with the id, and 255 marks TTL nodes.
@@ -311,8 +311,8 @@ fn apply_client_port(
     HostPort { host, port }: &HostPort,
     reader: &KeyReader,
 ) -> Result<(), ConfigError> {
-    let key_host = listen.host.take().filter(|own| !is_any(own) && own != host);
-    let (key_ip, line_ip) = (key_host.as_deref().and_then(literal), literal(host));
+    let key_host = listen.host.take().filter(|own| !is_wildcard(own) && own != host);
+    let (key_ip, line_ip) = (key_host.as_deref().and_then(ip_literal), ip_literal(host));
     // The line's host may open the port to more callers than `clientPortAddress` does.
     if key_ip.is_some() && line_ip.is_some() && key_ip != line_ip {
         return Err(ConfigError::new(
@@ -332,7 +332,7 @@ fn apply_client_port(
     // Host names and addresses that differ as text may still resolve to the same address.
     listen.alternate_host = key_host.filter(|_| key_ip.is_none() || key_ip != line_ip);
     // A line with only a port must not open the addresses that a name in `clientPortAddress` excludes.
-    if is_any(host) && listen.alternate_host.is_some() {
+    if is_wildcard(host) && listen.alternate_host.is_some() {
         listen.host = listen.alternate_host.take();
     }
     Ok(())
@@ -346,7 +346,7 @@ fn apply_secure_port(tls: &mut ClientTls, line: &HostPort) -> Result<(), &'stati
     if *tls.port.get_or_insert(line.port) != line.port {
         return Err("secureClientPort overrides it. Remove one of them.");
     }
-    tls.host = tls.host.take().filter(|host| !is_any(host)).or(Some(line.host.clone()));
+    tls.host = tls.host.take().filter(|host| !is_wildcard(host)).or(Some(line.host.clone()));
     Ok(())
 }
 

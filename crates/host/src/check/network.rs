@@ -21,7 +21,7 @@ use zkfast_config::{
     Config, ConfigError, Member, PeerAddress, StartError,
     ensemble::HostPort,
     my_id,
-    zoo_cfg::{EXTENDED_TYPES_IDS, literal},
+    zoo_cfg::{EXTENDED_TYPES_IDS, ip_literal},
 };
 use zkfast_tls::quorum::security::LinkSecurity;
 
@@ -42,7 +42,7 @@ impl Hosts {
         let (sender, receiver) = mpsc::channel();
         let mut found = BTreeMap::new();
         for host in peer_addresses(cfg).map(|(_, address)| address.host.clone()) {
-            if let Some(address) = literal(&host) {
+            if let Some(address) = ip_literal(&host) {
                 found.insert(host, vec![SocketAddr::new(address, 0)]);
                 continue;
             }
@@ -108,7 +108,7 @@ impl Hosts {
             return Some(Diagnosis::ok("myid", format!("{id}: {host} is this host")));
         }
         let address = self.resolved(&own.addresses[0]).first()?.ip();
-        let host = if literal(host).is_some() { host.clone() } else { format!("{host} ({address})") };
+        let host = if ip_literal(host).is_some() { host.clone() } else { format!("{host} ({address})") };
         let what = format!("myid says {id}, but server.{id} is {host}, which is no address of this host");
         Some(match (self.myid_fix(cfg), cfg.member.listens_on_all) {
             (Some(fix), false) => Diagnosis::error("myid", what, fix),
@@ -154,7 +154,7 @@ impl Hosts {
             // The server binds the first address that it can.
             let ip = self.resolved(address).first().map(SocketAddr::ip).filter(IpAddr::is_loopback)?;
             let host = &address.host;
-            let (what, fix) = match literal(host).is_some() || host == "localhost" {
+            let (what, fix) = match ip_literal(host).is_some() || host == "localhost" {
                 true => (
                     format!("server.{id} is {host}, a loopback address"),
                     format!("Write its real address in server.{id}"),

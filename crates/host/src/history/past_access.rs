@@ -22,7 +22,7 @@ pub struct HistoryVisitor<'a> {
     /// Whether today's ACL of the path lets the visitor read.
     pub may_read_today: bool,
     /// The znode's present stat, if it exists. It must not be older than `ZnodeSearch::committed`.
-    pub today: Option<Stat>,
+    pub current_stat: Option<Stat>,
 }
 
 /// The variants are ordered, so `min` gives the access under several ACLs.
@@ -60,7 +60,7 @@ impl HistoryVisitor<'_> {
 
     /// Today's ACL version, if today's znode already existed at `zxid`.
     fn aversion_if_older(&self, zxid: Zxid) -> Option<i32> {
-        self.today.as_ref().filter(|today| today.czxid <= zxid).map(|today| today.aversion)
+        self.current_stat.as_ref().filter(|stat| stat.czxid <= zxid).map(|stat| stat.aversion)
     }
 
     fn access_under(&self, acl: &[Acl<'_>]) -> Access {
@@ -162,8 +162,8 @@ impl<'a> AclReplay<'a> {
 
     /// Whether today's stat proves that the replay has seen each past ACL that counts for `state`.
     fn has_all_acls(&self, state: &OpenState) -> bool {
-        self.visitor.aversion_if_older(state.zxid).is_some_and(|today| {
-            !state.holds_value || self.acl.is_some_and(|(aversion, _)| aversion == today)
+        self.visitor.aversion_if_older(state.zxid).is_some_and(|current| {
+            !state.holds_value || self.acl.is_some_and(|(aversion, _)| aversion == current)
         })
     }
 

@@ -22,7 +22,7 @@ fn resolve_with(
     port: u16,
     look_up: impl Fn(&str, u16) -> Result<Vec<SocketAddr>, String>,
 ) -> Result<SocketAddr, StartError> {
-    let Some(host) = keys.host.as_deref().filter(|host| !zoo_cfg::is_any(host)) else {
+    let Some(host) = keys.host.as_deref().filter(|host| !zoo_cfg::is_wildcard(host)) else {
         return Ok(wildcard(keys, port));
     };
     let fix = "Write an address of this machine, or a name that it can resolve, as clientPortAddress.";
@@ -57,7 +57,11 @@ pub(crate) fn of_http(keys: &ListenKeys, wanted: &HttpAddress) -> Result<SocketA
 
 /// The address to listen on for `host`, or the reason why it does not resolve.
 pub fn named(keys: &ListenKeys, host: &str, port: u16) -> Result<SocketAddr, String> {
-    if zoo_cfg::is_any(host) { Ok(wildcard(keys, port)) } else { Ok(preferred(keys, &look_up(host, port)?)) }
+    if zoo_cfg::is_wildcard(host) {
+        Ok(wildcard(keys, port))
+    } else {
+        Ok(preferred(keys, &look_up(host, port)?))
+    }
 }
 
 /// The wildcard address. As in Java, it includes IPv6 if the machine has IPv6 addresses.
@@ -75,7 +79,7 @@ fn preferred(keys: &ListenKeys, found: &[SocketAddr]) -> SocketAddr {
 
 /// All addresses of `host`. The list is never empty.
 fn look_up(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
-    let found = match (zoo_cfg::literal(host), with_zone(host, port)) {
+    let found = match (zoo_cfg::ip_literal(host), with_zone(host, port)) {
         (Some(address), _) => Ok(vec![SocketAddr::new(address, port)]),
         (None, Some(zoned)) => zoned.map(|address| vec![address.into()]),
         (None, None) => (host, port).to_socket_addrs().map(Iterator::collect),

@@ -122,14 +122,14 @@ pub fn snapshot_options(keys: &StorageKeys) -> SnapshotOptions {
 
 /// Whether the operator has declared that a member without data is new, by `db.autocreate` or the file
 /// `initialize`. It may then form a new ensemble (P4).
-pub fn is_vouched(keys: &StorageKeys, dirs: &DataDirs) -> bool {
+pub fn is_declared_new(keys: &StorageKeys, dirs: &DataDirs) -> bool {
     keys.create_database || dirs.initialize_file().try_exists().unwrap_or(false)
 }
 
-pub fn recovery_options(cfg: &Config, is_member: bool, is_vouched: bool) -> RecoveryOptions {
+pub fn recovery_options(cfg: &Config, is_member: bool, is_declared_new: bool) -> RecoveryOptions {
     RecoveryOptions {
         // A standalone server has no leader that could send it a history.
-        doubts_empty: !is_vouched && is_member,
+        doubts_empty: !is_declared_new && is_member,
         trusts_empty: cfg.storage.trust_empty_snapshot,
         is_only_copy: !has_other_voters(cfg),
         snapshot: snapshot_options(&cfg.storage),

@@ -114,7 +114,7 @@ impl StartForecast {
 
         let tree = directories::tree_config(cfg, is_member);
         let options =
-            directories::recovery_options(cfg, is_member, directories::is_vouched(&cfg.storage, dirs));
+            directories::recovery_options(cfg, is_member, directories::is_declared_new(&cfg.storage, dirs));
         let bytes_max = tree_bytes_max(cfg.memory_limit.bytes());
         let outcome = match existing(dirs) {
             Some(existing) => self.read(&existing, &tree, &options, cfg.storage.force_sync, bytes_max),

@@ -2,7 +2,7 @@
 //! the command with which the operator can continue. The **needed log** is a transaction log that a marker
 //! file records as required for recovery.
 
-use super::directories::{has_other_voters, is_vouched, lock, recovery_options, refused, tree_config};
+use super::directories::{has_other_voters, is_declared_new, lock, recovery_options, refused, tree_config};
 use crate::{installation::lines::Lines, text::absolute_word};
 use std::path::{Path, PathBuf};
 use zkfast_config::{Config, StartError};
@@ -143,7 +143,7 @@ pub fn has_lost_data(cfg: &Config, dirs: &DataDirs) -> Result<bool, StartError> 
     let of_stopped_server = || {
         let _locks = (!has_other_voters(cfg)).then(|| lock(dirs))?.ok()?;
         let is_member = cfg.is_distributed();
-        let options = recovery_options(cfg, is_member, is_vouched(&cfg.storage, dirs));
+        let options = recovery_options(cfg, is_member, is_declared_new(&cfg.storage, dirs));
         LogFault::of_recovery(read_error(cfg, dirs, &options)?).ok()
     };
     match LogFault::of_needed_log(cfg, dirs).or_else(of_stopped_server) {

@@ -23,7 +23,7 @@ use zkfast_wire::{
 use super::obstacles::Obstacle;
 use zkfast_config::{
     Config,
-    zoo_cfg::{is_any, literal},
+    zoo_cfg::{ip_literal, is_wildcard},
 };
 
 /// The longest reply that is read. One to `srvr` has about 300 bytes.
@@ -275,18 +275,18 @@ fn client_port(cfg: &Config, ensemble: &Ensemble, member: &Member) -> Option<(Ho
     let is_own = cfg.server_id == Some(member.id);
     let peer = peer_host(member);
     let at = |host: &str, port: u16| {
-        let host = if is_any(host) { "localhost" } else { host };
+        let host = if is_wildcard(host) { "localhost" } else { host };
         HostPort { host: host.to_owned(), port }
     };
     // Another host's loopback address would lead to the server on this host.
     let is_reachable = |bound: &str| is_own || !is_loopback(bound) || is_loopback(peer);
     let of_line = |line: Option<&HostPort>| {
         let HostPort { host, port } = line.filter(|line| is_reachable(&line.host))?;
-        Some(at(if is_any(host) { peer } else { host }, *port))
+        Some(at(if is_wildcard(host) { peer } else { host }, *port))
     };
     let from_own_config = |port: Option<u16>, bound: Option<&str>| {
         let port = port.filter(|port| *port != 0)?;
-        let bound = bound.filter(|bound| !is_any(bound));
+        let bound = bound.filter(|bound| !is_wildcard(bound));
         if is_own {
             return Some(at(bound.unwrap_or(peer), port));
         }
@@ -318,7 +318,7 @@ fn peer_host(member: &Member) -> &str {
 }
 
 fn is_loopback(host: &str) -> bool {
-    host.eq_ignore_ascii_case("localhost") || literal(host).is_some_and(|address| address.is_loopback())
+    host.eq_ignore_ascii_case("localhost") || ip_literal(host).is_some_and(|address| address.is_loopback())
 }
 
 /// A message from a probing thread.

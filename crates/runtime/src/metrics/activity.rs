@@ -40,7 +40,7 @@ impl Activity {
 
     /// Changes the activity, keeping the start time of the turn.
     #[inline]
-    pub fn go_on(&self, doing: Doing) {
+    pub fn switch_to(&self, doing: Doing) {
         let time_bits = self.0.load(Relaxed) >> Self::BITS << Self::BITS;
         self.0.store(time_bits | doing as u64, Relaxed);
     }
@@ -114,7 +114,7 @@ mod tests {
         activity.turn(5000);
         assert_eq!(activity.read(), (Doing::Turning, 5000));
         for doing in [Doing::Writing, Doing::Asleep] {
-            activity.go_on(doing);
+            activity.switch_to(doing);
             assert_eq!(activity.read(), (doing, 5000));
         }
     }

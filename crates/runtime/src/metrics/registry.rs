@@ -123,7 +123,7 @@ impl MetricsRegistry {
 
     /// The counters of the thread that accepts connections, for that thread to write.
     #[inline]
-    pub fn reception(&self) -> Arc<CoreCounters> {
+    pub fn acceptor_counters(&self) -> Arc<CoreCounters> {
         Arc::clone(self.cores.last().expect("the registry has one more than there are cores"))
     }
 

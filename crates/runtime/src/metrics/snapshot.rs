@@ -174,7 +174,7 @@ pub struct ConfStatus {
 #[derive(Clone, Copy, Debug)]
 pub struct StartStatus {
     /// The total load time in milliseconds.
-    pub whole_ms: u64,
+    pub total_ms: u64,
     /// The snapshot alone, milliseconds.
     pub snapshot_ms: u64,
     /// Log transactions replayed after the snapshot.

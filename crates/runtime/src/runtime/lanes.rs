@@ -9,8 +9,8 @@
 //! only if they are empty. The producer (a) pushes, (b) fences and (c) reads `asleep`. Both fences are
 //! sequentially consistent, so either (3) sees the push of (a), or (c) sees the flag of (1).
 //!
-//! A producer *owes* a lane a value that it has not pushed yet: one that other lanes already have, or one
-//! that did not fit. It *pays* by pushing them all. A consumer that has seen this *debt* is then woken.
+//! A lane is *incomplete* while it lacks a value that other lanes already have, or one that did not fit. A
+//! consumer that has found its lane incomplete is woken when the producer has pushed the missing values.
 //!
 //! A consumer *dozes* if another event will wake it soon. A producer may then leave it asleep for values that
 //! can wait until that event. The consumer clears this flag before (2), and the producer reads it after (b).
@@ -223,29 +223,29 @@ pub fn timespec(duration: Duration) -> Timespec {
     Timespec::try_from(duration).unwrap_or(Timespec { tv_sec: i64::MAX, tv_nsec: 0 })
 }
 
-/// The bits of `debt`: the producer owes a value, and the consumer waits for it.
-const OWED: u8 = 1;
+/// The bits of `state`: the lane lacks a value, and the consumer waits for it.
+const INCOMPLETE: u8 = 1;
 const AWAITED: u8 = 2;
 
 #[derive(Debug)]
 pub struct LaneSender<T> {
     queue: Arc<ArrayQueue<T>>,
-    debt: Arc<CachePadded<AtomicU8>>,
+    state: Arc<CachePadded<AtomicU8>>,
     doorbell: Doorbell,
 }
 
 #[derive(Debug)]
 pub struct LaneReceiver<T> {
     queue: Arc<ArrayQueue<T>>,
-    debt: Arc<CachePadded<AtomicU8>>,
+    state: Arc<CachePadded<AtomicU8>>,
 }
 
 /// Creates a lane of `slots` values to the core that owns `doorbell`.
 pub fn lane<T>(slots: usize, doorbell: Doorbell) -> (LaneSender<T>, LaneReceiver<T>) {
-    let (queue, debt) = (Arc::new(ArrayQueue::new(slots)), Arc::default());
+    let (queue, state) = (Arc::new(ArrayQueue::new(slots)), Arc::default());
     (
-        LaneSender { queue: Arc::clone(&queue), debt: Arc::clone(&debt), doorbell },
-        LaneReceiver { queue, debt },
+        LaneSender { queue: Arc::clone(&queue), state: Arc::clone(&state), doorbell },
+        LaneReceiver { queue, state },
     )
 }
 
@@ -265,16 +265,17 @@ impl<T> LaneSender<T> {
         self.doorbell.ring_unless(|| self.len() < count);
     }
 
-    /// Signals that the producer still has values to push, until [`Self::pay`].
-    pub fn owe(&self) {
-        if self.debt.load(Ordering::Relaxed) & OWED == 0 {
-            self.debt.store(OWED, Ordering::Release);
+    /// Signals that the producer still has values to push, until [`Self::mark_complete`].
+    pub fn mark_incomplete(&self) {
+        if self.state.load(Ordering::Relaxed) & INCOMPLETE == 0 {
+            self.state.store(INCOMPLETE, Ordering::Release);
         }
     }
 
-    /// Signals that the producer has pushed all the values that it owed.
-    pub fn pay(&self) {
-        if self.debt.load(Ordering::Relaxed) & OWED != 0 && self.debt.swap(0, Ordering::AcqRel) & AWAITED != 0
+    /// Signals that the producer has pushed all the missing values.
+    pub fn mark_complete(&self) {
+        if self.state.load(Ordering::Relaxed) & INCOMPLETE != 0
+            && self.state.swap(0, Ordering::AcqRel) & AWAITED != 0
         {
             self.ring();
         }
@@ -314,10 +315,10 @@ impl<T> LaneSender<T> {
 }
 
 impl<T> LaneReceiver<T> {
-    /// Whether the producer owes nothing. Otherwise the bell rings when the producer has paid.
-    pub fn is_whole(&self) -> bool {
-        self.debt.load(Ordering::SeqCst) & OWED == 0
-            || self.debt.fetch_or(AWAITED, Ordering::AcqRel) & OWED == 0
+    /// Whether the lane lacks no value. Otherwise the bell rings when it becomes complete.
+    pub fn is_complete(&self) -> bool {
+        self.state.load(Ordering::SeqCst) & INCOMPLETE == 0
+            || self.state.fetch_or(AWAITED, Ordering::AcqRel) & INCOMPLETE == 0
     }
 
     pub fn pop(&self) -> Option<T> {
@@ -338,17 +339,18 @@ mod tests {
     /// Longer than any test takes: a lost wake-up hangs, and is not hidden by the time limit.
     const FOR_EVER: Duration = Duration::from_secs(3600);
 
-    /// Danger: a consumer waiting for an owed value is never woken, or every consumer is woken for each batch.
+    /// Danger: a consumer of an incomplete lane is never woken, or every consumer is woken for each batch.
     #[test]
-    fn only_a_consumer_waiting_for_an_owed_value_is_woken() {
+    fn only_a_consumer_of_an_incomplete_lane_is_woken() {
         let (bell, end) = doorbell().unwrap();
         let (sender, receiver) = lane::<u64>(1, bell.clone());
         for (looks, rings) in [(false, 0), (true, 1), (false, 1)] {
-            sender.owe();
-            let _asleep = end.fall_asleep(|| !(looks && receiver.is_whole())).expect("something is owed");
-            sender.owe();
-            sender.pay();
-            assert_eq!((receiver.is_whole(), bell.rings()), (true, rings));
+            sender.mark_incomplete();
+            let _asleep =
+                end.fall_asleep(|| !(looks && receiver.is_complete())).expect("the lane is incomplete");
+            sender.mark_incomplete();
+            sender.mark_complete();
+            assert_eq!((receiver.is_complete(), bell.rings()), (true, rings));
         }
     }
 

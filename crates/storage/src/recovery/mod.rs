@@ -138,7 +138,7 @@ pub struct Recovered {
     pub last: Zxid,
     /// The snapshot that the tree was built from. `None` if the disk was empty, or its logs were trusted to
     /// begin with nothing.
-    pub snapshot: Option<snapshot::Written>,
+    pub snapshot: Option<snapshot::SnapshotInfo>,
     /// The logs hold every transaction after this zxid, which is that of the loaded snapshot or of an older
     /// one.
     pub floor: Zxid,

@@ -231,7 +231,7 @@ impl<'a> RecoverySource<'a> {
         scope: &'scope Scope<'scope, '_>,
         snapshots: Vec<NamedFile>,
         skipped: &mut Vec<SkippedSnapshot>,
-    ) -> Result<(Option<Tree>, Option<snapshot::Written>, LogsRead), RecoveryError>
+    ) -> Result<(Option<Tree>, Option<snapshot::SnapshotInfo>, LogsRead), RecoveryError>
     where
         'a: 'scope,
     {
@@ -246,7 +246,7 @@ impl<'a> RecoverySource<'a> {
             });
             match loaded {
                 Ok((mut tree, bytes, replay)) => {
-                    let used = snapshot::Written { zxid, path, bytes, elapsed: started.elapsed() };
+                    let used = snapshot::SnapshotInfo { zxid, path, bytes, elapsed: started.elapsed() };
                     return replay(&mut tree).map(|logs| (tree, Some(used), logs));
                 }
                 // Falling back to an older snapshot would not fix this error.

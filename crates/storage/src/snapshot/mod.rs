@@ -69,7 +69,7 @@ pub struct SnapshotOptions {
 
 /// A snapshot that is complete and durable.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Written {
+pub struct SnapshotInfo {
     /// Last transaction in it.
     pub zxid: Zxid,
     /// The file's path.
@@ -108,7 +108,7 @@ pub fn write(
     dirs: &DataDirs,
     options: SnapshotOptions,
     in_background: Option<InBackground<'_>>,
-) -> Result<Written, SnapshotError> {
+) -> Result<SnapshotInfo, SnapshotError> {
     let started = Instant::now();
     let zxid = snapshot.zxid();
     let name = format!("snapshot.{:x}{}", zxid.0, options.compression.suffix());
@@ -126,7 +126,7 @@ pub fn write(
         Ok(bytes)
     };
     match attempt() {
-        Ok(bytes) => Ok(Written { zxid, path, bytes, elapsed: started.elapsed() }),
+        Ok(bytes) => Ok(SnapshotInfo { zxid, path, bytes, elapsed: started.elapsed() }),
         Err(source) => {
             let _ = fs::remove_file(&temporary);
             Err(SnapshotError { action, path, source })
@@ -447,7 +447,7 @@ pub struct Export {
 
 impl Export {
     /// Opens a snapshot that this server has written.
-    pub fn open(written: &Written) -> io::Result<Self> {
+    pub fn open(written: &SnapshotInfo) -> io::Result<Self> {
         let file = Compression::of(&written.path).unpacker(File::open(&written.path)?);
         let bytes = written.bytes + (size_of::<Zxid>() + SEAL_BYTES) as u64;
         Ok(Self { file, sum: Adler32::new(), zxid: Some(written.zxid), bytes })

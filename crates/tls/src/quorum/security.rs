@@ -10,7 +10,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::{Duration, Instant},
 };
-use zkfast_config::{Config, ConfigError, ensemble::SaslStage, tls::ClientAuth, zoo_cfg::is_any};
+use zkfast_config::{Config, ConfigError, ensemble::SaslStage, tls::ClientAuth, zoo_cfg::is_wildcard};
 use zkfast_sasl::hosts::addresses;
 use zkfast_wire::vote::Greeting;
 
@@ -45,7 +45,7 @@ impl LinkTls {
         let outgoing = if is_same { credentials.clone() } else { Credentials::load(&tls.outgoing)? };
         let own = cfg.server_id.and_then(|id| cfg.ensemble.member(id));
         let own_hosts = own.iter().flat_map(|own| &own.addresses).map(|address| address.host.clone());
-        let own_hosts: Vec<_> = own_hosts.filter(|host| !is_any(host)).collect();
+        let own_hosts: Vec<_> = own_hosts.filter(|host| !is_wildcard(host)).collect();
         let mut link = Self {
             credentials,
             outgoing,
@@ -111,7 +111,7 @@ pub struct LinkSecurity {
 
 /// The parameters of an outgoing connection to a peer.
 #[derive(Clone, Default)]
-pub struct Errand {
+pub struct CallOptions {
     /// The peer's host names.
     pub hosts: Vec<String>,
     /// The bytes sent before the login: nothing on the quorum port.
@@ -259,15 +259,15 @@ impl LinkSecurity {
     }
 
     /// Performs mutual authentication on an outgoing connection.
-    pub fn call(&self, exchange: &mut Exchange<'_>, errand: &Errand) -> io::Result<()> {
+    pub fn call(&self, exchange: &mut Exchange<'_>, call_options: &CallOptions) -> io::Result<()> {
         if let Some(tls) = self.tls.as_ref().filter(|tls| tls.connects_with_tls) {
-            tls.call(exchange, &errand.hosts)?;
+            tls.call(exchange, &call_options.hosts)?;
         }
-        exchange.send(&errand.greeting)?;
+        exchange.send(&call_options.greeting)?;
         if let Some(logins) = &self.logins {
-            logins.log_in(exchange, errand.hosts.first().map_or("", String::as_str))?;
+            logins.log_in(exchange, call_options.hosts.first().map_or("", String::as_str))?;
         }
-        if errand.is_knock { exchange.leave() } else { Ok(()) }
+        if call_options.is_knock { exchange.leave() } else { Ok(()) }
     }
 }
 

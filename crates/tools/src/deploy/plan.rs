@@ -11,7 +11,7 @@ use super::{
     zoo_cfg,
 };
 use crate::installation::config_text::{self, ConfigText};
-use zkfast_config::{Member, keys::guard::protecting_switches, zoo_cfg::is_any};
+use zkfast_config::{Member, keys::guard::protecting_switches, zoo_cfg::is_wildcard};
 use zkfast_host::{status::cluster::State, text::shell_word};
 
 /// The files in `conf` that give a server its Java flags. These can require logins or TLS.
@@ -161,7 +161,7 @@ impl<'a> Planner<'a> {
             let has_address = line.addresses.iter().any(|address| {
                 let has_ports = (address.quorum_port, address.election_port)
                     == (wanted.quorum_port, wanted.election_port);
-                (address.host.eq_ignore_ascii_case(&wanted.host) || is_any(&address.host))
+                (address.host.eq_ignore_ascii_case(&wanted.host) || is_wildcard(&address.host))
                     && (has_ports || self.arguments.ports.is_none())
             });
             // A host without a role in the list keeps its installed role.

@@ -19,7 +19,7 @@ use std::{
     path::Path,
     process::ExitCode,
 };
-use zkfast_config::{Config, ensemble::HostPort, zoo_cfg::is_any};
+use zkfast_config::{Config, ensemble::HostPort, zoo_cfg::is_wildcard};
 use zkfast_host::{
     history::{
         changes::{ChangeList, DELETE, GroupedChange, SAMPLES_MAX},
@@ -289,7 +289,7 @@ pub(crate) fn client_address(config: &Path) -> Option<String> {
         .map(|port| (cfg.listen.host, port))
         .or(cfg.tls.port.map(|port| (cfg.tls.host, port)))?;
     Some(
-        HostPort { host: host.filter(|host| !is_any(host)).unwrap_or("localhost".to_owned()), port }
+        HostPort { host: host.filter(|host| !is_wildcard(host)).unwrap_or("localhost".to_owned()), port }
             .to_string(),
     )
 }

@@ -5,7 +5,7 @@ use super::arguments::ServerLine;
 use std::collections::BTreeSet;
 use zkfast_config::{
     ensemble::reconfig::{changed_line_with_repeated_port, unreachable_member},
-    zoo_cfg::literal,
+    zoo_cfg::ip_literal,
 };
 use zkfast_host::{
     status::cluster::{self, Cluster, MemberStatus, State},
@@ -106,7 +106,7 @@ fn shared_port(before: &Ensemble, after: &Ensemble) -> Option<String> {
 
 /// A form in which hosts can be compared. Apache writes IPv6 addresses in full, and users abbreviate them.
 fn canonical_host(host: &str) -> String {
-    literal(host).map_or_else(|| host.to_ascii_lowercase(), |address| address.to_string())
+    ip_literal(host).map_or_else(|| host.to_ascii_lowercase(), |address| address.to_string())
 }
 
 fn canonical_line(line: &Member) -> String {

@@ -18,7 +18,7 @@ use std::{
     net::{IpAddr, ToSocketAddrs},
     process::ExitCode,
 };
-use zkfast_config::{Config, StartError, ensemble::HostPort, zoo_cfg::is_any};
+use zkfast_config::{Config, StartError, ensemble::HostPort, zoo_cfg::is_wildcard};
 use zkfast_host::{installation::scripts, text::shell_word};
 
 /// TLS is offered this far above the plain port, as 2281 is above 2181.
@@ -93,9 +93,10 @@ pub(crate) fn run(arguments: &SecureArguments) -> Result<ExitCode, StartError> {
 
 fn tls_servers(cfg: &Config, more_names: &[String]) -> Vec<TlsServer> {
     let new_server = |name: String, own: Vec<String>, address: Option<&String>, port: Option<u16>| {
-        let address = address.filter(|host| !is_any(host)).cloned();
+        let address = address.filter(|host| !is_wildcard(host)).cloned();
         let local = LOOPBACK_NAMES.map(str::to_owned);
-        let all = address.iter().chain(&own).chain(more_names).chain(&local).filter(|host| !is_any(host));
+        let all =
+            address.iter().chain(&own).chain(more_names).chain(&local).filter(|host| !is_wildcard(host));
         let mut seen = BTreeSet::new();
         let hosts = all.map(|host| normalized_host(host)).filter(|host| seen.insert(host.clone())).collect();
         let derived_port = port.filter(|port| *port != 0).and_then(|port| port.checked_add(PORT_DISTANCE));
@@ -112,8 +113,10 @@ fn tls_servers(cfg: &Config, more_names: &[String]) -> Vec<TlsServer> {
     }
     let members = cfg.ensemble.members.iter().map(|member| {
         // In containers each server's own line says 0.0.0.0.
-        let own =
-            member.addresses.iter().map(|at| if is_any(&at.host) { this_host() } else { at.host.clone() });
+        let own = member
+            .addresses
+            .iter()
+            .map(|at| if is_wildcard(&at.host) { this_host() } else { at.host.clone() });
         let client = member.client.as_ref();
         // The `clientPortAddress` of this zoo.cfg holds for all members only if it is a loopback address.
         let common =
@@ -162,7 +165,7 @@ fn server_lines(server: &TlsServer, cfg: &Config, folder: &Folder) -> String {
     let address =
         match (address, &cfg.listen.host) {
         (Some(host), _) => format!("secureClientPortAddress={host}\n"),
-        (None, Some(host)) if !is_any(host) => "# On all addresses, unless you set secureClientPortAddress as its clientPortAddress; --name puts that into certificates.\n".to_owned(),
+        (None, Some(host)) if !is_wildcard(host) => "# On all addresses, unless you set secureClientPortAddress as its clientPortAddress; --name puts that into certificates.\n".to_owned(),
         (None, _) => String::new(),
     };
     let quorum_tls = if cfg.is_distributed() { "sslQuorum=true\nfips-mode=false\n" } else { "" };

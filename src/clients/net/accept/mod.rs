@@ -337,7 +337,7 @@ mod tests {
                 None,
                 &mut [],
                 inboxes.iter().cloned().zip(bells).collect(),
-                ClientAcceptor::new(config, Arc::new(shared), registry.reception()),
+                ClientAcceptor::new(config, Arc::new(shared), registry.acceptor_counters()),
             );
             let thread = thread.expect("a listener").expect("several cores");
             Self { thread, inboxes, address, clients: Vec::new(), _bells: ends }

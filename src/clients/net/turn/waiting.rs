@@ -89,7 +89,7 @@ impl ClientCore {
         let must_retry = self.core.listings.has_waiting() || self.core.context.memory.has_waiters();
         let limit = if must_retry { limit.min(RETRY_INTERVAL) } else { limit };
         self.core.idle();
-        self.core.context.counters.activity.go_on(Doing::Asleep);
+        self.core.context.counters.activity.switch_to(Doing::Asleep);
         let mut buffer = [const { MaybeUninit::uninit() }; limits::EVENTS_PER_TURN];
         let events = self.wait_for_events(&mut buffer, limit);
         drop(asleep);

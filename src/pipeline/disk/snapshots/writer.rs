@@ -20,7 +20,7 @@ use zkfast_storage::{
     DataDirs,
     preparer::lacks_descriptors,
     purge::Purger,
-    snapshot::{self, SnapshotError, SnapshotOptions, Written},
+    snapshot::{self, SnapshotError, SnapshotInfo, SnapshotOptions},
 };
 use zkfast_tree::{SnapshotWriter, Tree};
 use zkfast_wire::Zxid;
@@ -100,7 +100,7 @@ impl BackgroundWriter {
             let _pinned = pinned;
             purger.as_deref().into_iter().for_each(make_room);
             match write(snapshot, &dirs, options, tasks) {
-                Ok(Written { zxid, bytes, path, elapsed, .. }) => {
+                Ok(SnapshotInfo { zxid, bytes, path, elapsed, .. }) => {
                     outcome.get_or_init(|| AttemptOutcome::Written { zxid, bytes, ended_ms: clock.now_ms() });
                     counters.snapshot_latency.record(elapsed.as_nanos() as u64);
                     let (path, elapsed_ms) = (path.display(), elapsed.as_millis());
@@ -173,7 +173,7 @@ fn write(
     dirs: &DataDirs,
     options: SnapshotOptions,
     tasks: BackgroundTasks,
-) -> Result<Written, SnapshotError> {
+) -> Result<SnapshotInfo, SnapshotError> {
     if !options.is_paced {
         return snapshot::write(snapshot, dirs, options, None);
     }

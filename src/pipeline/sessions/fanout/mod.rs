@@ -96,7 +96,7 @@ impl Fanout {
 
     /// Whether a core's lane holds all of its touches. A core keeps those that do not fit.
     pub(in crate::pipeline) fn has_all_touches(&self, core: usize) -> bool {
-        self.cores[core].lanes.touches.is_whole()
+        self.cores[core].lanes.touches.is_complete()
     }
 
     /// Wakes a core whose touches did not fit, unless it has sent none for `limit_ms`. Returns whether it
@@ -237,7 +237,7 @@ impl Fanout {
         self.sent.push_back(Arc::clone(&batch));
         // Mark the other lanes as incomplete first, so that their cores take no requests. This thread may be
         // preempted between two pushes, while the first core's clients already see the batch.
-        self.cores.iter().skip(1).for_each(|core| core.lanes.deliveries.owe());
+        self.cores.iter().skip(1).for_each(|core| core.lanes.deliveries.mark_incomplete());
         for core in &mut self.cores {
             core.push(Delivery::Batch(Arc::clone(&batch)));
         }

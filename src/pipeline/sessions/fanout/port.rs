@@ -94,9 +94,9 @@ impl CorePort {
     /// Its core takes no request until the mark is cleared.
     fn publish_completeness(&self) {
         if self.overflow.is_empty() && !self.is_evicted() {
-            self.lanes.deliveries.pay();
+            self.lanes.deliveries.mark_complete();
         } else {
-            self.lanes.deliveries.owe();
+            self.lanes.deliveries.mark_incomplete();
         }
     }
 

@@ -111,9 +111,9 @@ fn lane_that_lacks_a_batch_is_marked() {
         let (mut first, mut last) = (0, 0);
         while last < BATCHES {
             first += std::iter::from_fn(|| ends[0].pop()).count();
-            let is_whole = ends[63].is_whole();
+            let is_complete = ends[63].is_complete();
             last += std::iter::from_fn(|| ends[63].pop()).count();
-            assert!(last >= first || !is_whole, "{last} of {first}");
+            assert!(last >= first || !is_complete, "{last} of {first}");
         }
     });
     for _ in 0..BATCHES {

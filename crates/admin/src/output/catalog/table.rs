@@ -3,7 +3,7 @@
 use super::{
     Measure,
     Printed::{self, Advanced, Finer, Plain},
-    Summary, Value, fractional_ms, whole_ms,
+    Summary, Value, fractional_ms, total_ms,
 };
 use crate::metrics::{
     counters::STAGES,
@@ -62,9 +62,9 @@ metrics! {
     /// mean time from reading a request to writing its reply, milliseconds
     avg_latency: fraction(fractional_ms(totals.latency().mean())),
     /// longest time from reading a request to writing its reply, milliseconds
-    max_latency: gauge(whole_ms(totals.latency().max())),
+    max_latency: gauge(total_ms(totals.latency().max())),
     /// shortest time from reading a request to writing its reply, milliseconds
-    min_latency: gauge(whole_ms(totals.latency().min())),
+    min_latency: gauge(total_ms(totals.latency().min())),
     /// connections open now
     num_alive_connections: gauge(status.connections_open),
     /// requests in the server now
@@ -186,11 +186,11 @@ metrics! {
     /// always 0 in zkfast
     stale_requests: counter(0),
     /// loading the state at the start, milliseconds
-    dbinittime: once(status.start.map(|start| start.whole_ms)),
+    dbinittime: once(status.start.map(|start| start.total_ms)),
     /// loading the snapshot at the start, milliseconds
     startup_snap_load_time: once(status.start.map(|start| start.snapshot_ms)),
     /// replaying the log at the start, milliseconds
-    startup_txns_load_time: once(status.start.map(|start| start.whole_ms.saturating_sub(start.snapshot_ms))),
+    startup_txns_load_time: once(status.start.map(|start| start.total_ms.saturating_sub(start.snapshot_ms))),
     /// transactions replayed at the start
     startup_txns_loaded: once(status.start.map(|start| start.records)),
     /// one flush of the log, milliseconds

@@ -11,7 +11,7 @@ use crate::container::{
 };
 use fastrand::Rng;
 use std::collections::BTreeSet;
-use zkfast_config::{Config, zoo_cfg::is_any};
+use zkfast_config::{Config, zoo_cfg::is_wildcard};
 
 /// The parts from which containers for one image are put together. The first part is always present.
 fn parts(vendor: Vendor) -> &'static [&'static str] {
@@ -96,7 +96,7 @@ fn openings(live: &Config, translation: &Translation) -> BTreeSet<&'static str> 
         ("plain port", cfg.listen.port.is_some()),
         (
             "plain port on all addresses",
-            cfg.listen.port.is_some() && cfg.listen.host.as_deref().is_none_or(is_any),
+            cfg.listen.port.is_some() && cfg.listen.host.as_deref().is_none_or(is_wildcard),
         ),
         ("no login", !cfg.protection.enforces("sasl") && !cfg.protection.enforces("digest")),
         ("no client certificate", is("ssl.clientAuth", "none")),
@@ -116,7 +116,7 @@ fn openings(live: &Config, translation: &Translation) -> BTreeSet<&'static str> 
         ("session ids", cfg.whitelist.allows("dump")),
         ("AdminServer", admin != "off"),
         ("remote AdminServer", admin != "off" && admin != "127.0.0.1"),
-        ("AdminServer on all addresses", is_any(admin)),
+        ("AdminServer on all addresses", is_wildcard(admin)),
     ];
     ways.into_iter().filter(|way| way.1).map(|way| way.0).collect()
 }
