@@ -32,7 +32,7 @@ impl<F: LogDisk> Pipeline<F> {
         } else if now_ms >= self.idleness.appended_ms + IDLE_AFTER_MS {
             // Report the received bytes to `zab` now. After the sleep they would look like recent activity.
             if let Some(peers) = &mut self.peers {
-                peers.report_reading(&mut self.owners.store.replication);
+                peers.queue_link_activity(&mut self.owners.store.replication);
                 self.deliver_queued();
             }
             self.idleness.wake_ms = self.long_sleep_end_ms(now_ms);
@@ -79,7 +79,7 @@ impl<F: LogDisk> Pipeline<F> {
         if has_ticked {
             self.owners.context.read_clocks();
             self.finish_effects();
-            self.check_member();
+            self.run_member_checks();
         }
     }
 }

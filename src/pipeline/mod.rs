@@ -5,7 +5,7 @@
 //!
 //! | layer | modules | may call |
 //! |---|---|---|
-//! | [`Pipeline`] | `turn`: the steps of a turn and a tick; `effects`: events and effects of `zab` | all below |
+//! | [`Pipeline`] | `turn`: the steps of a turn and a tick; `effects`, `member_events`, `repairs`: events and effects of `zab` | all below |
 //! | policy | `roles`: client requests; `peers`: the other servers; `integrity`, `handover`, `reaper` | the `owners` that they borrow |
 //! | groups | `store`: proposals; `served_clients`: replies | their own and borrowed owners |
 //! | owners | `log_writer`, `state`, `replication`, `fanout`, `sessions`, `local_sessions`, `admission`, `memory_guard`, `reconfig` | no other owner |
@@ -20,12 +20,14 @@ mod disk;
 mod effects;
 mod fatal;
 mod idle;
+mod member_events;
 mod memory;
 mod options;
 mod owners;
 mod pause;
 mod peers;
 mod readiness;
+mod repairs;
 mod replication;
 mod roles;
 mod sessions;

@@ -64,7 +64,7 @@ pub enum Event {
     Members { text: Bytes },
     /// To send the records above `floor` is cheaper than to send a snapshot (`snapshotSizeFactor`, Q49). Before the first
     /// such event only the number of the missing records decides.
-    Cheaper {
+    CheapDiffFloor {
         /// A learner whose log ends before this zxid is sent a snapshot, unless it lacks at most `commitLogCount` records.
         floor: Zxid,
     },
@@ -162,7 +162,7 @@ pub enum IntegrityEvent {
 pub enum Hint {
     /// A learner that lacks this transaction is too many bytes behind for live traffic, and is first sent
     /// more history.
-    NearFrom(Zxid),
+    LiveTrafficFrom(Zxid),
     /// Whether this voter is short of memory. If so, it avoids being a candidate in its next election.
     ShortOfMemory(bool),
     /// This voter is short of memory, and pauses: for 5 ticks it joins no leader that the others have elected

@@ -1,4 +1,5 @@
-//! Measures a client core's connections, and closes some if they exceed the grant (row R9).
+//! A *review* measures a client core's connections, and closes some if they exceed the grant (row R9). The
+//! cores share their results in the [ledger](super::ledger), which `context.memory` reaches.
 //!
 //! There are two separate reasons. If buffers lack memory, only slow clients are closed, however many watches
 //! they have. If a new watch does not fit, only the connections with the most watches are closed. The same
@@ -18,6 +19,9 @@ use crate::{
 /// After closing a connection with this many watches, no other is closed until a later review has freed their
 /// part of the table.
 const MANY_WATCHES: usize = 1024;
+
+/// The vacant memory in the watch tables of all cores may be this part of the pool.
+const VACANT_WATCHES_DIVISOR: usize = 8;
 
 /// A connection that could be closed.
 #[derive(Clone, Copy)]
@@ -65,7 +69,8 @@ impl Core {
     }
 
     /// Measures all connections, and disconnects as many as the ledger requires. Returns those; the caller
-    /// closes their sockets. `is_sweep` is also set if another core has requested this review.
+    /// closes their sockets. Outside an emergency, slow clients are closed only if `is_sweep`: at the periodic
+    /// sweep, or when another core has found that this one has the largest holder.
     #[cold]
     pub(crate) fn review_memory(
         &mut self,
@@ -73,9 +78,10 @@ impl Core {
         measure_socket: impl FnMut(ConnectionId) -> SocketMemory,
     ) -> Vec<ConnectionId> {
         let is_freeing = self.compact_watches();
-        // A cached block leaves the ledger with its last user, and other cores then take its memory.
+        // A cached reply that no connection uses is not charged, so other cores may count on its memory.
         self.replies.trim_caches();
         let Holders { stalled, watchers } = self.measure(measure_socket);
+        // Closing a connection sets this flag. Clear it only now that the ledger shows the freed memory.
         if !is_freeing {
             self.context.memory.set_freeing(false);
         }
@@ -89,7 +95,8 @@ impl Core {
     /// Begins to free the vacant memory of the watch table, if there is much. Returns whether any memory of
     /// watches is being freed.
     pub(crate) fn compact_watches(&mut self) -> bool {
-        self.watches.compact(self.context.memory.pool_bytes() / 8 / self.context.config.client_cores);
+        let vacant_bytes_max = self.context.memory.pool_bytes() / VACANT_WATCHES_DIVISOR;
+        self.watches.compact(vacant_bytes_max / self.context.config.client_cores);
         self.watches.is_freeing()
     }
 
@@ -132,6 +139,7 @@ impl Core {
         holders.sort_unstable_by_key(|holder| holder.bytes);
         while let Some(stall_ms) = self.context.memory.stall_ms_to_close(is_sweep) {
             let at = holders.iter().rposition(|holder| holder.stalled_ms >= stall_ms);
+            // This also publishes the size to the other cores, so it is called without a candidate too.
             let is_next =
                 self.context.memory.is_largest_holder(Holding::Buffers, at.map_or(0, |at| holders[at].bytes));
             let Some(holder) = at.filter(|_| is_next).map(|at| holders.remove(at)) else { return };
@@ -181,10 +189,10 @@ impl Core {
         self.replies.discard_output(connection);
         self.load.forget_input(&mut connection.hold);
         intake::forget_outstanding(&self.context, &mut self.load, connection);
-        let has_no_watches = self.watches.remove_connection(&self.reader, holder.id);
+        let has_removed_all = self.watches.remove_connection(&self.reader, holder.id);
         self.measured = self.measured.minus(holder.measured);
         self.update_charge(0);
         self.context.memory.report();
-        watches < MANY_WATCHES && has_no_watches
+        watches < MANY_WATCHES && has_removed_all
     }
 }

@@ -64,7 +64,7 @@ pub(in crate::pipeline) enum Departure {
     /// The member keeps its tree, on which the next role builds.
     Leave,
     /// The next role begins with a snapshot, because a DIFF could pass through even larger trees.
-    Replace,
+    DiscardTree,
 }
 
 /// The largest tree with which a member rejoins. The margin keeps it from leaving again at once.
@@ -173,7 +173,7 @@ impl<L: PeerLinks> Peers<L> {
         Some(match shortage {
             _ if role.is_leader() => Departure::HandOver,
             MemoryShortage::Snapshot => Departure::Leave,
-            MemoryShortage::Tree => Departure::Replace,
+            MemoryShortage::Tree => Departure::DiscardTree,
         })
     }
 
@@ -380,6 +380,6 @@ pub(in crate::pipeline) enum Interception {
     #[default]
     None,
     Handled,
-    /// This server must leave.
+    /// The leader has sent this server away, because the tree exceeds its memory.
     Dismissed,
 }

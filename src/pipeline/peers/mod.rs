@@ -315,7 +315,7 @@ impl<L: PeerLinks> Peers<L> {
     // Time
 
     /// Queues the events that precede a tick, by which `zab` distinguishes a silent peer from a slow link or its own delay.
-    pub(super) fn report_reading(&mut self, replication: &mut Replication) {
+    pub(super) fn queue_link_activity(&mut self, replication: &mut Replication) {
         self.links.take_receiving(|link| replication.queue(Event::Receiving { link }));
         if std::mem::take(&mut self.polling.was_paused) {
             replication.queue(Event::ReadsPaused);

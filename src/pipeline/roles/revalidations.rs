@@ -3,15 +3,16 @@
 //! Apache queues a learner's requests, but handles its revalidations at once (`LearnerHandler.run`). It checks
 //! a session's owner only when a request leaves that queue. So:
 //!
-//! 1. A client sends writes to this server, which is paused. It moves on, completes a newer write, and returns.
+//! 1. A client sends writes to this server, which is frozen. The client moves to another server, completes a
+//!    newer write there, and returns.
 //! 2. This server forwards the old writes, and then the revalidation.
 //! 3. The revalidation overtakes them, and makes this server the owner. The old writes overwrite the newer
 //!    one.
 //!
 //! A sync takes the same queue as the writes. So a revalidation is held until a sync that follows the session's
-//! last write is complete. That write's transaction would prove nothing: the client may have reused its xid on
-//! another server. A sync waits for the disks, so one follows the writes of each tick, and a session that has not
-//! written since then is revalidated at once.
+//! last write is complete. Waiting for a transaction with that write's xid would not do, because the client may
+//! have reused the xid on another server. A sync is slow, since it waits for the disks. So one is sent ahead of
+//! need after the writes of each tick, and a session that has not written since then is revalidated at once.
 
 use std::collections::BTreeMap;
 use zkfast_wire::SessionId;

@@ -501,7 +501,7 @@ impl World {
         let entries = self.servers[server].disk.entries();
         let Some(choices) = entries.len().checked_sub(1) else { return Ok(()) };
         let floor = entries[self.rng.below(choices as u64 + 1) as usize].zxid;
-        self.step(server, Event::Cheaper { floor })
+        self.step(server, Event::CheapDiffFloor { floor })
     }
 
     /// A snapshot of what is committed, and a purge of the log before the one before it.

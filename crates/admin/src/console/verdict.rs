@@ -1,4 +1,4 @@
-//! Describes the current problems for the console, most severe first. It does no I/O.
+//! Describes the current problems for the console, beginning with those that stop the service. It does no I/O.
 
 use super::{
     ensemble::{EnsembleView, MemberView},

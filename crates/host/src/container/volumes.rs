@@ -1,6 +1,6 @@
-//! Chooses a container's data and log directories among those of the three replaced images. Existing files
-//! decide, so no variable makes a server start empty beside its data. The chosen image (see `choice.rs`)
-//! matters only for a new server.
+//! Chooses a container's data and log directories. zkfast's image replaces the official one, Bitnami's and
+//! Confluent's, so the data may be where any of them keeps it. Existing files decide, so no variable makes a
+//! server start empty beside its data. The chosen image (see `choice.rs`) matters only for a new server.
 
 use super::{
     assignments::{Assignment, Assignments},
@@ -34,6 +34,11 @@ fn is_same(one: &str, other: &str) -> bool {
     Path::new(one) == Path::new(other)
 }
 
+/// Whether no variable has set this directory.
+const fn is_default(dir: &Assignment) -> bool {
+    dir.vendors.is_empty()
+}
+
 pub(super) struct VolumeSearch<'a> {
     pub(super) environment: &'a Environment,
     pub(super) files: &'a ContainerFiles,
@@ -47,9 +52,10 @@ impl VolumeSearch<'_> {
         let logs = self.logs(&data, merged.get(LOGS), remarks);
         if let Some(old) = self.data_left_behind(&data.value, &logs.value) {
             let Assignment { value, source, .. } = &data;
-            let fix = match data.vendors[..] {
-                [] => "Set ZOO_DATA_DIR and ZOO_DATA_LOG_DIR to the directories with the data".to_owned(),
-                _ => format!("Remove the setting from {source}"),
+            let fix = if is_default(&data) {
+                "Set ZOO_DATA_DIR and ZOO_DATA_LOG_DIR to the directories with the data".to_owned()
+            } else {
+                format!("Remove the setting from {source}")
             };
             remarks.refuse(format!(
                 "the server would start empty in {value}, although {old} has data. {fix}, or unmount {old}."
@@ -106,7 +112,7 @@ impl VolumeSearch<'_> {
     fn logs(&self, data: &Assignment, named: Option<&Assignment>, remarks: &mut Remarks) -> Assignment {
         let mut possible = self.possible_logs(data, named);
         // If a variable names an empty data directory, logs elsewhere belong to other data.
-        let may_have_logs = self.files.has_data(&data.value) || data.vendors.is_empty();
+        let may_have_logs = self.files.has_data(&data.value) || is_default(data);
         let used = possible.iter().position(|logs| may_have_logs && self.files.has_logs(&logs.value));
         let logs = possible.swap_remove(used.unwrap_or(0));
         if let Some(named) = named.filter(|named| !is_same(&named.value, &logs.value)) {
@@ -115,27 +121,33 @@ impl VolumeSearch<'_> {
         logs
     }
 
-    /// The directories that may have the log for `data`, the most likely first. `named` is an explicit
-    /// `dataLogDir`.
+    /// The directories that may have the log for `data`, the most likely first:
+    /// 1. `named`, an explicit `dataLogDir`, or else /datalog if ZOO_DATA_LOG_DIR seems meant for this data;
+    /// 2. with Confluent's data directory, its log directories. A mounted one precedes 1, unless a variable of
+    ///    the chosen image has set `named`;
+    /// 3. the data directory itself;
+    /// 4. /datalog, unless its log belongs to other data.
     fn possible_logs(&self, data: &Assignment, named: Option<&Assignment>) -> Vec<Assignment> {
         let files = self.files;
         // The image whose default data directory is in use.
         let data_image =
             Vendor::ALL.into_iter().find(|vendor| is_same(default_dir(*vendor, DATA), &data.value));
+        // `with_value` rewrites the line of zoo.cfg for the new key.
         let in_data = Assignment { key: LOGS.to_owned(), ..data.clone() }.with_value(data.value.clone());
         let official = Assignment::from_table(Official, LOGS);
         let mut possible: Vec<_> = named.into_iter().cloned().collect();
         // Our Dockerfile sets ZOO_DATA_LOG_DIR=/datalog, but the user may have set the same value on purpose.
-        // Bitnami's Helm chart sets it to an empty value.
+        // An empty value, which Bitnami's Helm chart sets, counts as that one.
         let is_preset = named.is_none() && self.environment.get("ZOO_DATA_LOG_DIR").is_some();
         // If /data is not used but has data, the log in /datalog belongs to that data.
         let datalog_is_taken = data_image != Some(Official) && files.has_data(default_dir(Official, DATA));
         // With another image's data directory, /datalog counts only if it is mounted, or a variable of the
         // chosen image names the data directory.
+        let is_set_for_chosen_image = data.vendors == [self.choice.vendor];
         let is_meant = match data_image {
             None | Some(Official) => true,
             Some(_) if datalog_is_taken => false,
-            Some(_) => files.is_persistent(&official.value) || data.vendors == [self.choice.vendor],
+            Some(_) => files.is_persistent(&official.value) || is_set_for_chosen_image,
         };
         if is_preset && is_meant {
             possible.push(official.clone());
@@ -171,6 +183,7 @@ impl VolumeSearch<'_> {
         // No image reads this variable, but start scripts of other charts do.
         let named = self.environment.get("ZOOKEEPER_DATA_DIR").and_then(|dir| dir.to_str());
         let is_used = |dir: &str| is_same(dir, data) || is_same(dir, logs);
+        // A directory in use may have logs, but snapshots there would be ignored.
         let is_left = |dir: &&str| self.files.has_snapshots(dir) || !is_used(dir) && self.files.has_data(dir);
         // A volume may be mounted one level too high.
         known.chain(["/bitnami/zookeeper", CONFLUENT_ROOT]).chain(named).find(is_left).map(str::to_owned)

@@ -100,7 +100,7 @@ impl NamespaceCounters {
 
     /// The number of requests that the next request represents, or `None` if it is not to be counted.
     #[inline]
-    pub fn weight(&self) -> Option<u64> {
+    pub fn sample_weight(&self) -> Option<u64> {
         (self.exact_left.get() > 0 || self.picker.picks())
             .then(|| self.take_weight(|| self.started.elapsed().as_millis() as u64))
     }

@@ -147,9 +147,9 @@ impl LogReader {
             match LogBoundary::before_file(path, after, zxid).map_err(add_path(path))? {
                 LogBoundary::Complete | LogBoundary::NeverLogged => return Ok(zxid),
                 LogBoundary::UnprovenEpochChange => {
-                    // The next file does not record its predecessor, so it counts as Apache's. If zkfast was
-                    // killed in a write, Apache has left that torn tail in place, which is no damage. So only
-                    // the ends of Apache's own files are checked below.
+                    // The next file does not record its predecessor, so Apache has written it. If Apache
+                    // replaced a zkfast that was killed in a write, it has left that torn tail in place,
+                    // which is no damage. So the ends of zkfast's files are not checked below.
                     ended_files.retain(|(cursor, _)| !is_own(&cursor.header));
                     outcome = Ok(zxid);
                 }

@@ -6,6 +6,9 @@ use crate::identity::der::{Elements, encode, tag};
 /// The tag bit that marks an element as containing other elements.
 const CONSTRUCTED: u8 = 0x20;
 
+const INDEFINITE_LENGTH: u8 = 0x80;
+const END_OF_CONTENTS: [u8; 2] = [0, 0];
+
 /// Maximum nesting depth; a store has about 12 levels.
 const DEPTH_MAX: usize = 32;
 
@@ -28,12 +31,13 @@ fn convert_next(bytes: &mut &[u8], depth: usize) -> Option<Vec<u8>> {
         return None;
     }
     let (kind, mut content) = (*bytes.first()?, Vec::new());
-    if let [_, 0x80, rest @ ..] = *bytes {
+    if let [_, INDEFINITE_LENGTH, rest @ ..] = *bytes {
+        // Only a constructed element may have it.
         *bytes = (kind & CONSTRUCTED != 0).then_some(rest)?;
-        while !bytes.starts_with(&[0, 0]) {
+        while !bytes.starts_with(&END_OF_CONTENTS) {
             content.extend(convert_next(bytes, depth + 1)?);
         }
-        *bytes = &bytes[2..];
+        *bytes = &bytes[END_OF_CONTENTS.len()..];
     } else {
         let mut element = Elements::new(bytes).next()?;
         *bytes = &bytes[element.whole.len()..];

@@ -323,7 +323,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
             // Withdraws the vote of the first election.
             return Err(EndReason::CommittedAtStake);
         }
-        Event::Cheaper { floor } => member.history.set_cheap_from(floor),
+        Event::CheapDiffFloor { floor } => member.history.set_cheap_from(floor),
         Event::Purged { floor } => member.history.purge(floor),
         Event::Integrity(event) => integrity::receive(member, state, event, step)?,
         Event::TruncateFailed => {
@@ -358,7 +358,7 @@ fn step_member(member: &mut Replica, state: &mut MemberState, event: Event, step
 fn note_hint(member: &mut Replica, hint: Hint, now_ms: u64) {
     let tick_ms = member.config.keys.tick_ms;
     match hint {
-        Hint::NearFrom(zxid) => member.history.set_near_from(zxid),
+        Hint::LiveTrafficFrom(zxid) => member.history.set_near_from(zxid),
         Hint::ShortOfMemory(is_short) => member.fitness.is_short_of_memory = is_short,
         Hint::StayOut => {
             member.fitness.is_short_of_memory = true;

@@ -10,7 +10,7 @@ const FAILED_REPLY_BYTES: usize = size_of::<i32>() + ReplyHeader::ENCODED_BYTES;
 /// Counts a read by its request's `body` and the length of its reply.
 #[inline]
 pub(crate) fn count_read(counters: &CoreCounters, op: OpCode, body: &[u8], reply_bytes: usize) {
-    if let Some(weight) = counters.namespaces.weight()
+    if let Some(weight) = counters.namespaces.sample_weight()
         && matches!(op, OpCode::GetData | OpCode::Exists | OpCode::GetChildren | OpCode::GetChildren2)
         && reply_bytes > FAILED_REPLY_BYTES
         && let Some(path) = jute::leading_buffer(body)
@@ -22,7 +22,7 @@ pub(crate) fn count_read(counters: &CoreCounters, op: OpCode, body: &[u8], reply
 /// Counts each change of a transaction. They share the bytes of the request.
 #[inline]
 pub(crate) fn count_write(counters: &CoreCounters, step: &Step, body_bytes: impl FnOnce() -> usize) {
-    let Some(weight) = counters.namespaces.weight() else { return };
+    let Some(weight) = counters.namespaces.sample_weight() else { return };
     let bytes = body_bytes() / step.changes.len().max(1);
     for change in &step.changes {
         counters.namespaces.note_write(change.path.as_bytes(), bytes, weight);

@@ -33,7 +33,7 @@ pub(in crate::pipeline::peers) struct Proof {
     next_ms: u64,
     /// Whether this server had no role at the last check.
     was_idle: bool,
-    /// The last write on that thread has failed. It is repeated even if the zxid is the same.
+    /// The worker's last write has failed. It is repeated even if the zxid is the same.
     has_failed: Arc<AtomicBool>,
     worker: Worker,
     /// The last write, and when it began.
@@ -59,7 +59,8 @@ impl<L: PeerLinks> Peers<L> {
         let (directory, has_failed) = (context.options.dirs.snapshots.clone(), Arc::clone(&proof.has_failed));
         let write = move || {
             let written = proven::write(&directory, committed);
-            if let (false, Err(error)) = (has_failed.swap(written.is_err(), Relaxed), written) {
+            let had_failed = has_failed.swap(written.is_err(), Relaxed);
+            if !had_failed && let Err(error) = written {
                 log_failure(&directory, &error);
             }
         };

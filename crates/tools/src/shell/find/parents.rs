@@ -1,7 +1,7 @@
 //! Decides whether `find -delete` may delete a *former parent*: a node that has had children and has none
 //! now.
 //!
-//! Such a node may be the parent of a lock between two holders, and kazoo does not create that parent again.
+//! Such a node may be the parent of a lock that is free for a moment, and kazoo does not create that parent again.
 //! So the command first waits for 5 s, in which a lock in use gets a new child. That proves nothing if the
 //! tree is full, because the server then refuses those creates. In that case the former parents wait for
 //! another walk.

@@ -209,7 +209,10 @@ fn advise(shell: &mut Shell, request: &UndoRequest<'_>, plan: &UndoPlan<'_>, ref
         }
     }
     let is_later_change = |(_, conflict)| {
-        matches!(conflict, UndoConflict::Changed { .. } | UndoConflict::Deleted | UndoConflict::Protected)
+        matches!(
+            conflict,
+            UndoConflict::Changed { .. } | UndoConflict::Deleted | UndoConflict::ExposesLaterData
+        )
     };
     if plan.conflicts().any(is_later_change) {
         shell.output.text_note("To discard the later changes of one znode, add --overwrite ZNODE.");

@@ -26,9 +26,9 @@ pub(super) enum UndoConflict {
     /// A later change has deleted the znode.
     Deleted,
     /// The old data was protected, and the current ACL would publish it.
-    Public,
+    ExposesOldData,
     /// A later change has set protected data, and the old ACL would publish it.
-    Protected,
+    ExposesLaterData,
     /// The accident created the znode, and it has other children now.
     Children,
     /// The parent is missing or ephemeral, and the plan does not create it.
@@ -41,8 +41,8 @@ impl UndoConflict {
         match self {
             Self::Changed { data, acl } => difference(data, acl),
             Self::Deleted => Some("deleted"),
-            Self::Public => Some("readable by anyone now; restore its ACL first"),
-            Self::Protected => Some("data, which the old ACL would publish"),
+            Self::ExposesOldData => Some("readable by anyone now; restore its ACL first"),
+            Self::ExposesLaterData => Some("data, which the old ACL would publish"),
             Self::Children => Some("children"),
             Self::NoParent => Some("no parent"),
             Self::Unreadable => Some("unreadable"),

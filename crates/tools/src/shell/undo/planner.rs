@@ -1,9 +1,16 @@
 //! Builds the plan of `zkfast undo`. It changes no znode.
 //!
-//! The *accident* is the set of changes to reverse, and the *source* is the logs that recorded them. From
-//! those, `files/undo.rs` has computed each znode's [`NodeInverse`], with its target state. This file
-//! compares that with the *live* znode on the server, and decides its write or its conflict. It also plans
-//! the *counters* that number sequential children (`shell/sequence.rs`).
+//! The *accident* is the set of changes to reverse, and the *source* is the logs that recorded them. This file
+//! decides each znode's write or conflict from five of its states. `None` is a znode that does not exist.
+//!
+//! | When | As it was | As it should have been |
+//! |---|---|---|
+//! | after the accident | `with_accident` | `without_accident` |
+//! | at the end of the source | `logged` | `target`, which keeps other clients' later changes |
+//! | now, on the server | `live` | |
+//!
+//! It also restores the *counter* that numbers a znode's sequential children. A create can raise that at once
+//! under a zkfast leader. Otherwise it rises in *steps* of one (`shell/sequence.rs`).
 
 use super::plan::{UndoConflict, UndoEntry, UndoPlan};
 use crate::{
@@ -59,6 +66,7 @@ impl DataAndAcl {
         Self { data: fact, acl: fact }
     }
 
+    /// A znode that exists in only one of the states differs in both fields.
     fn differing(one: &PastState, other: &PastState) -> Self {
         match (one, other) {
             (Some(one), Some(other)) => Self { data: one.data != other.data, acl: one.acl != other.acl },
@@ -101,10 +109,11 @@ impl<'a> PlannedZnode<'a> {
         live: LiveZnode,
         live_acl: Vec<Acl<'static>>,
     ) -> Self {
-        let target = inverse.target.as_ref().or(logged.as_ref());
-        let data = target.and_then(|target| target.data.as_deref());
+        // A znode that is to be deleted has no target, so its entry shows its last state.
+        let shown = inverse.target.as_ref().or(logged.as_ref());
+        let data = shown.and_then(|state| state.data.as_deref());
         let final_state =
-            if let LiveZnode::Unfinished(_) = live { inverse.without_accident.as_ref() } else { target };
+            if let LiveZnode::Unfinished(_) = live { inverse.without_accident.as_ref() } else { shown };
         let acl = final_state.map_or(&[][..], |state| &state.acl);
         let mut write = TargetNode::new(path.to_owned(), data, acl, NodeChange::NONE);
         write.expected_stat = live.stat();
@@ -134,6 +143,7 @@ impl<'a> PlannedZnode<'a> {
         let acl = differs.acl && !outdated.acl;
         match (&self.inverse.target, self.live) {
             (Some(target), LiveZnode::Missing) if data => {
+                // An ephemeral znode has no mode, and is not created again.
                 target.mode.map_or(NodeChange::NONE, NodeChange::Create)
             }
             (Some(_), LiveZnode::Unfinished(_)) => NodeChange::FinalizeAcl { data },
@@ -144,17 +154,19 @@ impl<'a> PlannedZnode<'a> {
     }
 
     fn conflict(&self) -> Option<UndoConflict> {
-        let NodeInverse { without_accident: before, with_accident: after, target, .. } = self.inverse;
+        let NodeInverse { without_accident, with_accident, target, .. } = self.inverse;
         // A field has a conflict if the accident has changed it, and a later write has changed it again.
-        let damaged = DataAndAcl::differing(before, after);
-        let newer = DataAndAcl::differing(before, target);
+        let damaged = DataAndAcl::differing(without_accident, with_accident);
+        let changed_in_source = DataAndAcl::differing(without_accident, target);
         let outdated = self.changed_after_source();
-        let data = damaged.data && (newer.data || outdated.data);
-        let acl = damaged.acl && (newer.acl || outdated.acl);
+        let data = damaged.data && (changed_in_source.data || outdated.data);
+        let acl = damaged.acl && (changed_in_source.acl || outdated.acl);
         match self.live {
             _ if self.inverse.is_needed_only_as_parent => None,
-            LiveZnode::Unreadable => before.is_some().then_some(UndoConflict::Unreadable),
-            LiveZnode::Missing => (before.is_some() && (data || acl)).then_some(UndoConflict::Deleted),
+            LiveZnode::Unreadable => without_accident.is_some().then_some(UndoConflict::Unreadable),
+            LiveZnode::Missing => {
+                (without_accident.is_some() && (data || acl)).then_some(UndoConflict::Deleted)
+            }
             LiveZnode::Present(_) => (data || acl).then_some(UndoConflict::Changed { data, acl }),
             LiveZnode::Unfinished(_) => data.then_some(UndoConflict::Changed { data, acl: false }),
         }
@@ -278,8 +290,9 @@ impl UndoPlanner<'_> {
     /// Whether `acl` is one of the temporary ACLs that an interrupted undo of this znode leaves.
     fn is_unfinished(&self, inverse: &NodeInverse, acl: &[Acl<'static>], stat: &Stat) -> bool {
         let Some(before) = &inverse.without_accident else { return false };
-        // That ACL is the first after the accident. It is the old one or an interim one (`WriteOrder`), with
-        // or without this login's temporary entry.
+        // While it writes the data, an undo may add an entry for its own login to the old ACL, or set an
+        // interim ACL that admits only the readers of both, or do both. That is the first setAcl after the
+        // accident.
         let first_aversion =
             inverse.with_accident.as_ref().map_or(0, |after| after.stat.aversion.wrapping_add(1));
         let is_extended = |saved: &[Acl<'static>]| self.identity.is_temporary_acl(self.shell, saved, acl);
@@ -321,6 +334,7 @@ impl UndoPlanner<'_> {
             || self.identity.missing_perms(self.shell, write.acl, Perms::ADMIN).is_none();
         let takes_steps = !is_admin || !self.extensions.are_present(self.shell)?;
         let limit = self.counter_max.unwrap_or(if takes_steps { sequence::COUNTER_MAX } else { u32::MAX });
+        // If the wanted counter exceeds the limit, at least pass the numbers of the restored children.
         let choices = [wanted, znode.children.next_number];
         let counter = choices.into_iter().find(|counter| (live + 1..=limit).contains(counter));
         znode.entry.counter_above_limit = (wanted > limit).then_some(wanted);
@@ -333,6 +347,7 @@ impl UndoPlanner<'_> {
     fn require_access(&self, znodes: &[PlannedZnode<'_>]) -> CommandResult {
         for znode in znodes.iter().rev() {
             let Some(logged) = znode.logged else { continue };
+            // Only the logged ACL is checked here. The server decides on one that has changed since.
             if znode.live != LiveZnode::Unreadable && znode.changed_after_source().acl {
                 continue;
             }
@@ -366,12 +381,12 @@ fn decide_each(shell: &Shell, znodes: &mut [PlannedZnode<'_>]) -> CommandResult 
             return Err(login_needed(shell, znode.path, &logged.acl, Perms::READ, ""));
         }
         if znode.inverse.is_withheld {
-            znode.skip(UndoConflict::Public);
+            znode.skip(UndoConflict::ExposesOldData);
         } else {
             znode.entry.write.change = znode.change();
             znode.entry.conflict = znode.conflict();
             if znode.publishes_later_data() {
-                znode.skip(UndoConflict::Protected);
+                znode.skip(UndoConflict::ExposesLaterData);
             }
         }
     }
