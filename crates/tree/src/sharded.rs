@@ -19,6 +19,7 @@ impl<T> Default for ShardedTable<T> {
 #[inline]
 fn shard_of(hash: u64) -> usize {
     let fraction = hash >> 32 & 0xffff;
+    // x(2 + x) / 3 of the shards, with x in 16-bit fixed point.
     (((2 << 16) + fraction) * fraction * SHARDS as u64 / (3 << 32)) as usize
 }
 

@@ -1,7 +1,8 @@
 //! Groups transactions into the lines that `zkfast history` prints, and lines into the groups that one
 //! `zkfast undo` command reverses. This file does no I/O.
 //!
-//! - A **kind** is the action of a transaction, such as `create` or `delete`.
+//! - An **action** is what one change does, such as `create`. A **kind** is the action of a whole transaction,
+//!   which is `multi` if its parts differ.
 //! - A **run** is a session's changes of one kind to the children of one parent, without a long pause. A long
 //!   run is printed as one line.
 //! - A **group** has all runs of one session and kind between two zxids, so those values select it exactly. A
@@ -14,7 +15,7 @@
 //! as those of a queue's consumer.
 
 use super::{
-    logged_change::{LoggedChange, created_mode},
+    logged_change::{LoggedChange, persistent_mode},
     selection::{Accident, meets_options},
 };
 use std::{
@@ -42,12 +43,14 @@ const REMEMBERED_MAX: usize = 1024;
 
 pub const DELETE: &str = "delete";
 
-/// The kind under which a session's deletes are kept once no delete of their parent may absorb them.
+/// A session's deletes are kept under [`DELETE`] while a delete of their parent may absorb them.
+/// `end_deletes` then moves them to this key, which is no real kind.
 const EARLIER_DELETES: &str = "earlier";
 
 /// One line of `zkfast history`: one or more changes at or below `path`.
 #[derive(Clone, Debug)]
-pub struct GroupedChange {
+pub struct HistoryLine {
+    /// The action of its changes; `multi` if they differ.
     pub action: &'static str,
     /// The kind of its transactions; `None` if they differ.
     pub(super) kind: Option<&'static str>,
@@ -71,7 +74,7 @@ pub struct GroupedChange {
     pub has_descendants: bool,
 }
 
-impl GroupedChange {
+impl HistoryLine {
     pub fn is_recursive_delete(&self) -> bool {
         self.has_descendants && self.action == DELETE
     }
@@ -90,13 +93,18 @@ impl GroupedChange {
     /// Extends this line to cover `other` too. Its path becomes the nearest common ancestor of both.
     fn absorb(&mut self, other: &Self) {
         let length = self.path.len();
-        while let (None, Some((parent, _))) = (relative(&self.path, &other.path), split(&self.path)) {
-            (self.path, self.is_children) = (parent.to_owned(), true);
+        while relative(&self.path, &other.path).is_none()
+            && let Some((parent, _)) = split(&self.path)
+        {
+            self.path = parent.to_owned();
         }
-        let is_deeper = self.is_children || other.is_children || length != other.path.len();
-        self.is_children &= other.is_children || self.path != other.path;
-        self.has_descendants =
-            !self.is_children && (is_deeper || self.has_descendants || other.has_descendants);
+        // Each line may cover the common ancestor itself, znodes below it, or both.
+        let own_covers_top = !self.is_children && self.path.len() == length;
+        let other_covers_top = !other.is_children && self.path == other.path;
+        let covers_below =
+            !own_covers_top || !other_covers_top || self.has_descendants || other.has_descendants;
+        self.is_children = !own_covers_top && !other_covers_top;
+        self.has_descendants = !self.is_children && covers_below;
         self.action = if self.action == other.action { self.action } else { "multi" };
         self.kind = self.kind.filter(|_| self.kind == other.kind);
         self.sessions.extend(&other.sessions);
@@ -108,16 +116,16 @@ impl GroupedChange {
     }
 }
 
-/// A run or a group.
+/// A run, a group or a script.
 pub struct ChangeGroup {
     /// All its changes as one line.
-    pub sum: GroupedChange,
+    pub sum: HistoryLine,
     /// Its changes within the listed subtree, up to one more than `LISTED_MAX`.
-    pub lines: Vec<GroupedChange>,
+    pub lines: Vec<HistoryLine>,
 }
 
 impl ChangeGroup {
-    fn of(sum: GroupedChange) -> Self {
+    fn of(sum: HistoryLine) -> Self {
         Self { lines: Vec::from_iter((!sum.samples.is_empty()).then(|| sum.clone())), sum }
     }
 
@@ -128,7 +136,7 @@ impl ChangeGroup {
         self
     }
 
-    fn into_lines(mut self) -> Vec<GroupedChange> {
+    fn into_lines(mut self) -> Vec<HistoryLine> {
         self.lines.sort_by_key(|line| line.order);
         if self.lines.len() > LISTED_MAX { vec![self.sum] } else { self.lines }
     }
@@ -216,7 +224,7 @@ impl ChangeList {
         Self { by, only, ..self }
     }
 
-    fn is_selected(&self, sum: &GroupedChange) -> bool {
+    fn is_selected(&self, sum: &HistoryLine) -> bool {
         meets_options(&self.by, self.only.as_deref(), (sum.session, sum.kind.unwrap_or_default()))
     }
 
@@ -238,7 +246,7 @@ impl ChangeList {
         }
     }
 
-    /// Ends the group that already has a change of this znode.
+    /// Ends the group that already has a change of this znode, and a recursive delete that has paused.
     fn end_if_repeated(&mut self, change: &LoggedChange<'_>) {
         let session = change.header.session;
         let has_changed = |list: &Self, kind| {
@@ -259,13 +267,13 @@ impl ChangeList {
     }
 
     fn add_change(&mut self, &LoggedChange { header, kind, action, path, part }: &LoggedChange<'_>) {
-        // A delete beside the subtree may belong to the recursive delete of an ancestor.
+        // Skip only other top-level znodes: a delete beside the subtree may be part of an ancestor's.
         if self.root != "/" && path.split('/').nth(1) != self.root.split('/').nth(1) {
             return;
         }
         let is_ephemeral = match part {
             Txn::Create(create) => {
-                created_mode(create.mode).is_none() && self.ephemerals.insert(path.to_owned())
+                persistent_mode(create.mode).is_none() && self.ephemerals.insert(path.to_owned())
             }
             Txn::Delete { .. } | Txn::CloseSession { .. } => self.ephemerals.remove(path),
             _ => false,
@@ -273,7 +281,7 @@ impl ChangeList {
         self.change_count += 1;
         let (session, at) = (header.session, (header.zxid, header.time_ms));
         self.writers.insert(session);
-        let mut change = GroupedChange {
+        let mut change = HistoryLine {
             action,
             kind: Some(kind),
             session,
@@ -293,6 +301,7 @@ impl ChangeList {
             Some(open) if kind == DELETE => {
                 open.runs.remove(path).iter().for_each(|run| change.absorb(&run.sum))
             }
+            // Another kind of write among the deleted siblings shows that this is no recursive delete.
             Some(open) if open.runs.contains_key(parent) => self.end_deletes(session),
             _ => {}
         }
@@ -370,7 +379,7 @@ impl ChangeList {
         }
         let wanted = group.into_lines().into_iter().map(ChangeGroup::of);
         let Some(group) = wanted.reduce(ChangeGroup::joined) else { return };
-        let is_recursive = group.lines.iter().any(GroupedChange::is_recursive_delete);
+        let is_recursive = group.lines.iter().any(HistoryLine::is_recursive_delete);
         let rank = if is_recursive { GroupRank::RecursiveDelete } else { rank };
         self.line_count += group.lines.len();
         self.groups.entry(rank).or_default().insert((group.sum.last.0, group.sum.order), group);
@@ -378,7 +387,7 @@ impl ChangeList {
     }
 
     /// The rank that loses its oldest group next. A few repeated groups stay, because they are the latest
-    /// versions of their znodes.
+    /// versions of their znodes: as many as fill half the limit with `LISTED_MAX` lines each.
     fn rank_to_drop(&self) -> GroupRank {
         let count = |rank| self.groups.get(&rank).map_or(0, BTreeMap::len);
         match (count(GroupRank::Repeated), count(GroupRank::Plain)) {
@@ -393,7 +402,8 @@ impl ChangeList {
             && let Some(groups) = self.groups.get_mut(&self.rank_to_drop())
             && let Some((key, oldest)) = groups.pop_first()
         {
-            // The command of a group must not undo a line that is left out, so the group first shrinks to one line.
+            // The command of a group must not undo a line that is left out. So a group shrinks to one
+            // line if that fits, and is otherwise dropped whole.
             self.line_count -= oldest.lines.len();
             if self.line_count < self.limit {
                 self.line_count += 1;
@@ -407,7 +417,7 @@ impl ChangeList {
     /// Ends the runs and the scripts that have had no change after `time_ms`.
     pub fn end_runs(&mut self, time_ms: i64) {
         // A busy session never pauses, so its runs would pile up. They are merged, because its group is one
-        // line anyway.
+        // line anyway. The merged run has no single parent.
         for (_, open) in
             self.open.iter_mut().filter(|(key, open)| key.1 != DELETE && open.runs.len() > LISTED_MAX)
         {
@@ -433,7 +443,7 @@ impl ChangeList {
         self.open.values().map(|open| open.runs.len()).sum()
     }
 
-    /// The ended groups, oldest first.
+    /// The ended groups, oldest first. Call [`Self::end_runs`] first to include the open ones.
     pub fn finish(&mut self) -> Vec<ChangeGroup> {
         let ranks = mem::take(&mut self.groups).into_values();
         let mut groups = Vec::from_iter(ranks.flat_map(BTreeMap::into_values));
@@ -442,13 +452,13 @@ impl ChangeList {
     }
 
     /// Whether `line` joins sessions whose users are not known.
-    pub fn may_mix_users(&self, line: &GroupedChange) -> bool {
+    pub fn may_mix_users(&self, line: &HistoryLine) -> bool {
         line.sessions.len() > 1 && !self.authors.contains_key(&line.session)
     }
 
     /// The conditions with which `zkfast undo` selects the changes of `line`. A server numbers its sessions
     /// in order, so a script needs few ranges.
-    pub fn accident<'a>(&self, line: &'a GroupedChange) -> Accident<'a> {
+    pub fn accident<'a>(&self, line: &'a HistoryLine) -> Accident<'a> {
         let mut sessions = Vec::<RangeInclusive<SessionId>>::new();
         for &session in &line.sessions {
             let open = sessions.pop_if(|open| self.writers.range(..session).next_back() == Some(open.end()));

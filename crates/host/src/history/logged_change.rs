@@ -60,7 +60,7 @@ pub fn has_failed(parts: &[Txn<'_>]) -> bool {
 }
 
 /// The mode with which a client would create the same znode; `None` for an ephemeral one.
-pub fn created_mode(mode: CreateTxnMode) -> Option<CreateMode> {
+pub fn persistent_mode(mode: CreateTxnMode) -> Option<CreateMode> {
     match mode {
         CreateTxnMode::Create { ephemeral } | CreateTxnMode::Create2 { ephemeral } => {
             (!ephemeral).then_some(CreateMode::Persistent)

@@ -6,7 +6,7 @@
 //! alike only within one session, because an operator may share the application's user and host. A group is
 //! folded as a whole or not at all, because its undo command reverses all its lines.
 
-use super::changes::{ChangeGroup, GroupedChange};
+use super::changes::{ChangeGroup, HistoryLine};
 use std::collections::{BTreeMap, BTreeSet};
 use zkfast_wire::SessionId;
 
@@ -24,7 +24,7 @@ struct LinePattern<'a> {
 }
 
 impl<'a> LinePattern<'a> {
-    fn of(line: &'a GroupedChange) -> Self {
+    fn of(line: &'a HistoryLine) -> Self {
         // The jobs of a queue differ only in their numbers.
         let is_numbered = matches!(line.action, "create" | "delete" | "deleteContainer");
         let pattern = |path: &String| match path.rsplit_once('/') {
@@ -64,7 +64,7 @@ pub fn foldable(groups: &[ChangeGroup]) -> Vec<bool> {
             *entry = (entry.0 + 1, index);
         }
     }
-    let is_high_risk = |line: &GroupedChange| line.action == "setAcl" || line.is_recursive_delete();
+    let is_high_risk = |line: &HistoryLine| line.action == "setAcl" || line.is_recursive_delete();
     let mut folds = Vec::new();
     for (index, (group, own)) in groups.iter().zip(&patterns).enumerate() {
         let is_repeated = own.iter().all(|pattern| {

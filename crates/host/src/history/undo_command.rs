@@ -1,7 +1,7 @@
 //! The `zkfast undo` and `zkfast history` commands that are printed for a change or a bulk deletion.
 
 use super::{
-    changes::GroupedChange,
+    changes::HistoryLine,
     selection::{Accident, KINDS, range_text},
 };
 use crate::text::{absolute_word, shell_word};
@@ -96,13 +96,13 @@ impl Undo {
     }
 
     /// The index of the part that has the state before `line`.
-    pub fn part_of(&self, line: &GroupedChange) -> Option<usize> {
+    pub fn part_of(&self, line: &HistoryLine) -> Option<usize> {
         self.states.iter().rposition(|states| states.contains(&Zxid(line.first.0.0 - 1)))
     }
 
     /// The command that reverses `line`; `None` if its kind cannot be undone, its znodes are ephemeral or
     /// under `/zookeeper`, or no single part of the source covers it.
-    pub fn command(&self, line: &GroupedChange, accident: &Accident<'_>) -> Option<String> {
+    pub fn command(&self, line: &HistoryLine, accident: &Accident<'_>) -> Option<String> {
         if line.kind.is_some_and(|kind| !KINDS.contains(&kind))
             || line.is_ephemeral
             || zkfast_client::path::relative("/zookeeper", &line.path).is_some()

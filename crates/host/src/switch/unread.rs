@@ -1,4 +1,5 @@
-//! Rates the risk of server flags in a variable that zkfast does not read, such as `JAVA_OPTS`.
+//! Rates what a server loses if its flags are in a variable that zkfast does not read, such as `JAVA_OPTS`.
+//! Losing a flag that weakens the server, such as `forceSync=no`, is no risk.
 
 use super::comparison::{SwitchRisk, risk_of_losing};
 use crate::container::access::{Concern, concern, suggests_access};
@@ -6,8 +7,8 @@ use zkfast_config::JavaFlags;
 
 /// The risk and a message for each such variable. No message contains a value.
 pub fn unread_variables(flags: &JavaFlags) -> Vec<(SwitchRisk, String)> {
-    let rate = |(message, lost): &(String, Vec<String>)| {
-        let loss = lost.iter().map(|flag| FlagLoss::of(flag)).max().unwrap_or(FlagLoss::Tuning);
+    let rate = |(names_and_fix, lost_flags): &(String, Vec<String>)| {
+        let loss = lost_flags.iter().map(|flag| FlagLoss::of(flag)).max().unwrap_or(FlagLoss::Tuning);
         let risk = if loss == FlagLoss::Tuning { SwitchRisk::Behaviour } else { SwitchRisk::AccessOrData };
         let consequence = match loss {
             FlagLoss::Authentication => {
@@ -16,7 +17,7 @@ pub fn unread_variables(flags: &JavaFlags) -> Vec<(SwitchRisk, String)> {
             FlagLoss::AccessOrData => "These flags decide on access or data.",
             FlagLoss::Tuning => "These flags affect neither access nor data.",
         };
-        (risk, format!("{message} {consequence}"))
+        (risk, format!("{names_and_fix} {consequence}"))
     };
     flags.unread().iter().map(rate).collect()
 }
@@ -37,6 +38,8 @@ impl FlagLoss {
         match concern(key, value) {
             // The flag only spells out the default.
             Concern::Neutral => Self::Tuning,
+            // The name speaks of logins or TLS. That includes unknown keys, which `concern` calls tuning. The
+            // AdminServer's keys do not decide on the logins of clients.
             Concern::Restriction | Concern::Tuning if suggests_access(key) && !key.starts_with("admin.") => {
                 Self::Authentication
             }

@@ -8,7 +8,7 @@ use crate::{error::ToolError, files::replay::restorable_mode};
 use std::{collections::HashMap, path::Path};
 use zkfast_client::path;
 use zkfast_host::{
-    history::logged_change::{LoggedChange, created_mode},
+    history::logged_change::{LoggedChange, persistent_mode},
     text::shell_word,
 };
 use zkfast_storage::{
@@ -88,8 +88,9 @@ impl Outline {
                 match (top_key(change.path), change.part) {
                     (Some(key), Txn::Create(create)) => {
                         top_creates = top_creates.max(create.parent_cversion);
-                        top_znodes
-                            .extend(created_mode(create.mode).map(|_| (key, (header.zxid, header.time_ms))));
+                        top_znodes.extend(
+                            persistent_mode(create.mode).map(|_| (key, (header.zxid, header.time_ms))),
+                        );
                     }
                     (Some(key), Txn::Delete { .. } | Txn::DeleteContainer { .. }) => {
                         _ = top_znodes.remove(&key)

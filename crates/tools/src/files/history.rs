@@ -22,7 +22,7 @@ use std::{
 use zkfast_config::{Config, ensemble::HostPort, zoo_cfg::is_wildcard};
 use zkfast_host::{
     history::{
-        changes::{ChangeList, DELETE, GroupedChange, SAMPLES_MAX},
+        changes::{ChangeList, DELETE, HistoryLine, SAMPLES_MAX},
         clients::{KnownClients, server_of},
         routine,
         selection::Accident,
@@ -229,7 +229,7 @@ type LineDiff = BTreeMap<String, [PastState; 2]>;
 /// Replays `part`, and stores in each line's diff the states before its first change and after its last.
 fn fill_diffs(
     part: &HistoryPart<'_>,
-    mut lines: Vec<(&GroupedChange, Accident<'_>, &mut LineDiff)>,
+    mut lines: Vec<(&HistoryLine, Accident<'_>, &mut LineDiff)>,
     printer: &mut Printer,
 ) -> Result<(), ToolError> {
     let Some(first) = lines.iter().map(|(line, ..)| line.first.0).min() else { return Ok(()) };
@@ -261,11 +261,11 @@ fn describe_diff(diff: &LineDiff, text: &mut Vec<String>) -> Vec<FieldDiff> {
     rows
 }
 
-fn action(line: &GroupedChange) -> &'static str {
+fn action(line: &HistoryLine) -> &'static str {
     if line.is_recursive_delete() { "deleteall" } else { line.action }
 }
 
-fn as_text(line: &GroupedChange, client: Option<&SessionClient>) -> String {
+fn as_text(line: &HistoryLine, client: Option<&SessionClient>) -> String {
     let path = escaped(&line.path);
     let path = if line.is_children { format!("{}/*", path.trim_end_matches('/')).into() } else { path };
     let count = match line.count {

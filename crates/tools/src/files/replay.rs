@@ -9,7 +9,7 @@ use super::{
 use crate::error::ToolError;
 use std::{collections::HashMap, io::Read, path::Path, rc::Rc, sync::Arc};
 use zkfast_client::{CreateMode, path};
-use zkfast_host::history::logged_change::{LoggedChange, created_mode};
+use zkfast_host::history::logged_change::{LoggedChange, persistent_mode};
 use zkfast_storage::{
     backup_file::BackupReader,
     misnamed::FileKind,
@@ -53,7 +53,7 @@ fn state_after(change: &LoggedChange<'_>, old: Option<&PastNode>) -> PastState {
         Txn::Create(create) => PastNode {
             data: create.data.map(Rc::from),
             acl: owned(&create.acl),
-            mode: created_mode(create.mode),
+            mode: persistent_mode(create.mode),
             stat: StatPersisted { czxid: mzxid, mzxid, ..StatPersisted::default() },
         },
         Txn::SetData(set) | Txn::Reconfig(set) => {
