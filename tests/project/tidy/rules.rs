@@ -36,6 +36,7 @@ pub const WALL_CLOCK_MODULES: &[(&str, &str)] = &[
     ("crates/tools/src/backup/copy.rs", "the time of a state that no log dates"),
     ("crates/tools/src/backup/create.rs", "when a backup was taken"),
     ("crates/tools/src/files/point.rs", "the time that `--since 1h` stands for"),
+    ("crates/admin/src/lib.rs", "the date of the last snapshot's file"),
     ("crates/admin/src/commands.rs", "since when an observer is linked, as a date"),
 ];
 

@@ -58,11 +58,11 @@ impl MemberFiles {
         let beside = fs::read_dir(self.zoo_cfg.parent()?).ok()?.flatten().map(|entry| entry.path());
         let mut dynamic: Vec<_> = beside.filter_map(|path| Some((version(&path)?, path))).collect();
         dynamic.sort_unstable();
-        let sibling = |extension| self.zoo_cfg.with_added_extension(extension);
         let newest_first = dynamic.into_iter().rev().map(|(_, path)| path);
-        let files = [sibling("dynamic.next")].into_iter().chain(newest_first);
+        let files = [self.zoo_cfg.with_added_extension("dynamic.next")].into_iter().chain(newest_first);
+        let oldest = [self.zoo_cfg.with_added_extension("dynamic"), self.zoo_cfg.with_added_extension("bak")];
         let key = format!("server.{}", self.me);
-        files.chain([sibling("dynamic"), sibling("bak")]).find_map(|path| {
+        files.chain(oldest).find_map(|path| {
             let lines = properties::parse(&fs::read(path).ok()?).ok()?;
             Member::parse(self.me, properties::value_of(&lines, &key)?).ok()
         })
