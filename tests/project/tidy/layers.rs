@@ -35,7 +35,7 @@ const PARTS: &[(&str, &str)] = &[
     (
         "pipeline",
         "fatal options pause context disk memory replication store sessions owners roles peers readiness \
-         Pipeline effects idle turn standby setup",
+         Pipeline effects repairs member_events idle turn standby setup",
     ),
 ];
 
