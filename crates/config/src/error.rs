@@ -17,13 +17,14 @@ pub struct ConfigError {
     pub fix: String,
 }
 
-/// Escapes the invisible characters outside ASCII as `\uXXXX`, as in `zoo.cfg`. A UTF-8 path often has such
-/// characters after it was read as ISO 8859-1.
+/// Escapes NUL and the invisible characters outside ASCII as `\uXXXX`, as in `zoo.cfg`. A UTF-8 path often has
+/// such characters after it was read as ISO 8859-1.
 pub fn legible(text: &str) -> String {
     const SOFT_HYPHEN: char = '\u{ad}';
     let mut shown = String::with_capacity(text.len());
     for char in text.chars() {
-        if !char.is_ascii() && (char.is_control() || char.is_whitespace() || char == SOFT_HYPHEN) {
+        let is_invisible = char.is_control() || char.is_whitespace() || char == SOFT_HYPHEN;
+        if is_invisible && !char.is_ascii() || char == '\0' {
             shown += &format!("\\u{:04x}", u32::from(char));
         } else {
             shown.push(char);

@@ -87,10 +87,7 @@ fn dynamic_lines(reader: &KeyReader, dynamic: &str) -> Result<Vec<Property>, Con
             },
         )
     })?;
-    let properties = properties::parse(&bytes).map_err(|malformed| {
-        ConfigError::new("\\u without four hexadecimal digits", "Write \\uXXXX.")
-            .at(Some(path), Some(malformed.line))
-    })?;
+    let properties = properties::parse_settings(Some(path), &bytes)?;
     let mut by_key = BTreeMap::new();
     for property in properties {
         let Property { key, value, line } = property.clone();

@@ -34,14 +34,11 @@ pub struct ClientKeys {
 
 /// Adds the lines of a properties file to `flags`, in place of flags of the same name.
 pub fn add_properties(flags: &mut JavaFlags, file: &Path) -> Result<(), ConfigError> {
-    let error_in_file = |what: String, fix| ConfigError::new(what, fix).at(Some(file), None);
     let bytes = fs::read(file).map_err(|error| {
-        error_in_file(format!("cannot read the file: {error}"), "Check the path and its permissions.")
+        let what = format!("cannot read the file: {error}");
+        ConfigError::new(what, "Check the path and its permissions.").at(Some(file), None)
     })?;
-    let lines = properties::parse(&bytes).map_err(|malformed| {
-        error_in_file(format!("line {} has a broken \\u escape", malformed.line), "Write a backslash twice.")
-    })?;
-    for line in lines {
+    for line in properties::parse_settings(Some(file), &bytes)? {
         flags.define(&line.key, &line.value, file);
     }
     Ok(())

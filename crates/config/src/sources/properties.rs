@@ -4,7 +4,8 @@
 //! odd number of backslashes continues on the next one, whose leading white space is dropped; `\t \n \r \f \uXXXX` are
 //! escapes and any other escaped character stands for itself. Bytes are ISO 8859-1, not UTF-8.
 
-use crate::sources::spaced_path;
+use crate::{ConfigError, sources::spaced_path};
+use std::path::Path;
 use zkfast_text::encoding;
 
 /// One `key=value` of the file.
@@ -23,6 +24,20 @@ pub struct Property {
 pub struct MalformedEscape {
     /// Line on which the property starts, counted from 1.
     pub line: usize,
+}
+
+/// Like [`parse`], for a `file` whose settings take effect.
+pub(crate) fn parse_settings(file: Option<&Path>, bytes: &[u8]) -> Result<Vec<Property>, ConfigError> {
+    let properties = parse(bytes).map_err(|malformed| {
+        let fix = "Write \\uXXXX, or \\\\u for a backslash.";
+        ConfigError::new("\\u without four hexadecimal digits", fix).at(file, Some(malformed.line))
+    })?;
+    // Every key of such a file would be unknown, also those that restrict access or turn TLS on.
+    if let Some(line) = properties.iter().find(|line| line.key.trim_matches('\0').contains('\0')) {
+        let what = "a key contains NUL bytes, as in UTF-16 without a byte-order mark";
+        return Err(ConfigError::new(what, "Save the file as UTF-8.").at(file, Some(line.line)));
+    }
+    Ok(properties)
 }
 
 /// All properties of `bytes` in file order. A key may occur several times; the last one counts.

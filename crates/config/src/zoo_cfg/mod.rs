@@ -113,15 +113,7 @@ impl Config {
         flags: &JavaFlags,
         data_dir: Option<&Path>,
     ) -> Result<Self, ConfigError> {
-        let properties = properties::parse(bytes).map_err(|malformed| {
-            let fix = "Write \\uXXXX, or \\\\u for a backslash.";
-            ConfigError::new("\\u without four hexadecimal digits", fix).at(file, Some(malformed.line))
-        })?;
-        // Every key of such a file would be unknown, also those that restrict access.
-        if let Some(line) = properties.iter().find(|line| line.key.trim_matches('\0').contains('\0')) {
-            let what = "a key contains NUL bytes, as in UTF-16 without a byte-order mark";
-            return Err(ConfigError::new(what, "Save the file as UTF-8.").at(file, Some(line.line)));
-        }
+        let properties = properties::parse_settings(file, bytes)?;
         let mut settings = Settings::new(file, &properties, flags);
         guard::correct_mistyped(&mut settings, flags)?;
         let mut cfg = Self::from_settings(settings, flags, data_dir)?;

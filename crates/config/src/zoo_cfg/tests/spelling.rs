@@ -133,9 +133,14 @@ fn other_spellings_are_rejected_or_reported_with_their_cause() {
     check("srvr,ruok", "srvr ruok", &["'srvr ruok'", "commas"]);
     check("srvr,ruok", "\"srvr,ruok\"", &["whitelist", "quotes"]);
     check("zoo1:2888:3888", "zoo1:2888:3888 # me", &["server.1", "'3888 # me'"]);
-    for (text, word) in
-        [("one", "'one'"), ("", "''"), ("myid=1", "'myid=1'"), ("\"1\"", "'\"1\"'"), ("4", "no server.4")]
-    {
+    for (text, word) in [
+        ("one", "'one'"),
+        ("", "''"),
+        ("myid=1", "'myid=1'"),
+        ("\"1\"", "'\"1\"'"),
+        ("4", "no server.4"),
+        ("2\0", "'2\\u0000'"),
+    ] {
         let (outcome, _) = load(CLEAN.as_bytes(), text.as_bytes());
         assert!(
             outcome.clone().is_err_and(|error| error.contains(word) && error.contains("myid")),
@@ -153,4 +158,23 @@ fn utf_16_without_a_mark_is_refused() {
         assert!(error.contains("UTF-16 without a byte-order mark"), "{error}");
     }
     assert!(parse(b"clientPort=2181\n\0\0\0\0").is_ok(), "zeros at the end, as after a power cut");
+}
+
+/// Danger: a client sends its password without the TLS that its file asks for.
+#[test]
+fn other_properties_files_in_utf_16_without_a_mark_are_refused() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let file = dir.path().join("other.properties");
+    fs::write(&file, utf_16("zookeeper.client.secure=true\n", u16::to_le_bytes)).expect("write");
+    let zoo_cfg = format!("dataDir=/d\ndynamicConfigFile={}\n", file.display());
+    for error in [
+        crate::keys::client::add_properties(&mut JavaFlags::default(), &file).expect_err("a client's file"),
+        Config::parse(None, zoo_cfg.as_bytes(), &JavaFlags::default(), None).expect_err("a dynamic file"),
+    ] {
+        let error = error.to_string();
+        assert!(
+            error.contains("other.properties") && error.contains("UTF-16 without a byte-order mark"),
+            "{error}"
+        );
+    }
 }
