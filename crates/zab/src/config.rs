@@ -124,7 +124,7 @@ pub struct ProtocolKeys {
     /// `forceSnapshotSync`: every learner is sent a snapshot (Q49).
     pub force_snapshot: bool,
     /// `commitLogCount`, at least 500: a learner that misses more records than this is sent them only where the driver reports that
-    /// they are cheaper than a snapshot ([`Event::CheapDiffFloor`](crate::Event::Cheaper)).
+    /// they are cheaper than a snapshot ([`Event::CheapDiffFloor`](crate::Event::CheapDiffFloor)).
     pub diff_records_max: u64,
     /// `leader.maxConcurrentSnapSyncs`: the limit on concurrent snapshot transfers to observers, at least 1. Further observers
     /// must retry later (Q78).

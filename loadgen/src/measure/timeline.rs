@@ -1,7 +1,7 @@
 //! The measurements of each second of a run, in bounded memory.
 //!
 //! A histogram takes 250 KB, and its encoding a few KB, so each second is encoded when it ends. Above
-//! [`ENTRIES_LIMIT`] entries, neighbours are merged and each entry covers twice as many seconds. No sample is
+//! `ENTRIES_LIMIT` entries, neighbours are merged and each entry covers twice as many seconds. No sample is
 //! lost.
 
 use anyhow::anyhow;

@@ -36,7 +36,7 @@ pub struct Measurement {
     pub bytes: u64,
     /// The part of `bytes` that is outside the process: its sockets, and its files on a tmpfs.
     pub outside_bytes: u64,
-    /// The unused part of the pool, and the [reserve for writes](write_reserve_bytes). Not in `bytes`.
+    /// The unused part of the pool, and the reserve for writes. Not in `bytes`.
     pub reserved_bytes: u64,
     /// The part of `bytes` that is a short peak: it was allocated recently, and may soon be freed. Most of it
     /// is copies of writes, which `reserved_bytes` already counts.

@@ -21,7 +21,7 @@ const fn zxids_of(batch: &Proposals) -> Run {
 
 impl Node {
     /// Submits transactions, none of which is a reconfig. Calls `send` with each link on which the driver must queue them. The driver
-    /// then appends them, as for [`Effect::Append`].
+    /// then appends them, as for `Effect::Append`.
     ///
     /// # Panics
     /// If they do not begin with [`Node::next_zxid`], or go beyond the epoch's counter.
@@ -39,7 +39,7 @@ impl Node {
     }
 
     /// Takes a batch of proposals as a serving follower, or of requests as the leader. The driver then handles them as
-    /// [`Effect::Append`] or [`Effect::Request`]. If this returns false, the driver delivers [`Event::Batch`](crate::Event::Batch).
+    /// `Effect::Append` or `Effect::Request`. If this returns false, the driver delivers `Event::Batch`.
     pub fn accept(&mut self, now_ms: u64, link: LinkId, batch: &Batch) -> bool {
         match (&mut self.state, batch) {
             (State::Member(member, MemberState::Learning(learner)), Batch::Proposals(batch)) => {
