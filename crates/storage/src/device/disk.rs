@@ -447,13 +447,21 @@ impl Directory for LogDirectory {
 mod tests {
     use super::*;
     use crate::markers::lock::{await_last_writes, is_being_written};
+    use std::os::fd::AsRawFd;
 
-    /// The lines of /proc/locks about `path`, each as its words.
-    fn locks_of(path: &Path) -> Vec<Vec<String>> {
+    /// The first byte of each lock that `file` holds. /proc/locks would not do: it skips a lock if another one
+    /// is released between two reads.
+    fn first_locked_bytes(file: &File) -> Vec<u64> {
+        let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd())).unwrap();
+        let locks = info.lines().filter(|line| line.starts_with("lock:"));
+        locks.map(|line| line.split_whitespace().nth_back(1).unwrap().parse().unwrap()).collect()
+    }
+
+    /// Whether a thread was seen waiting for a lock on `path`.
+    fn has_waiter(path: &Path) -> bool {
         let inode = format!(":{} ", path.metadata().unwrap().ino());
-        let all = std::fs::read_to_string("/proc/locks").unwrap();
-        let lines = all.lines().filter(|line| line.contains(&inode));
-        lines.map(|line| line.split_whitespace().map(str::to_owned).collect()).collect()
+        let locks = std::fs::read_to_string("/proc/locks").unwrap();
+        locks.lines().any(|line| line.contains("->") && line.contains(&inode))
     }
 
     /// Danger: on SMB, the writer's lock makes its zeros and all readers of the log fail; or without a lock,
@@ -463,13 +471,12 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let (path, opened) = (home.path().join("log.1"), LogDirectory::open(home.path(), Durability::Dsync));
         let file = LogDirectory { has_mandatory_locks: true, ..opened.unwrap() }.create("log.1").unwrap();
-        let first_bytes = locks_of(&path).into_iter().map(|words| words[words.len() - 2].parse::<u64>());
-        assert_eq!(first_bytes.map(Result::unwrap).min(), Some(1 << 62));
+        assert_eq!([&file.batches, &file.zeros].map(first_locked_bytes).concat(), [1 << 62]);
         let reader = File::open(&path).unwrap();
         assert!(is_being_written(&reader));
         std::thread::scope(|scope| {
             let start = scope.spawn(|| await_last_writes(home.path()));
-            while !locks_of(&path).iter().any(|words| words[1] == "->") {
+            while !has_waiter(&path) {
                 assert!(!start.is_finished(), "it has not waited");
                 std::thread::yield_now();
             }
