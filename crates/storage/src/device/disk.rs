@@ -449,8 +449,8 @@ mod tests {
     use crate::markers::lock::{await_last_writes, is_being_written};
     use std::os::fd::AsRawFd;
 
-    /// The first byte of each lock that `file` holds. /proc/locks would not do: it skips a lock if another one
-    /// is released between two reads.
+    /// The first byte of each lock that `file` holds. /proc/locks would not do: it skips a lock if another
+    /// one is released between two reads.
     fn first_locked_bytes(file: &File) -> Vec<u64> {
         let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd())).unwrap();
         let locks = info.lines().filter(|line| line.starts_with("lock:"));
