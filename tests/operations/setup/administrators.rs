@@ -115,7 +115,9 @@ fn local_login_is_new_at_each_start_and_shown_only_at_a_terminal() {
         assert_eq!(site.ok(1, &format!("{CURL} -H @{file} localhost:8080/commands/dump")).out, status);
     }
     let password = site.ok(1, "awk 'NR == 1 { printf $3 }' data/zkfast.login").out;
-    site.run(1, &format!("printf '%s\\n' 'addauth local {password}' whoami | zkfast cli")).expect(1, &[]);
+    // The password may begin with a hyphen.
+    let log_in = format!("printf '%s\\n' 'addauth -- local {password}' whoami | zkfast cli");
+    site.run(1, &log_in).expect(1, &["AuthFailed"]);
 
     let url = format!("http://127.0.0.1:8080/#login={password}");
     site.ok(1, "script -qec 'zkfast status' /dev/null").expect(0, &[&url]);
