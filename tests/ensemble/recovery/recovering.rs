@@ -30,10 +30,17 @@ fn write(cluster: &Cluster, count: usize) {
     client.close();
     await_that("every member has logged them", || {
         let running = (0..cluster.size()).filter(|index| cluster.is_running(*index));
-        let logged = |index| naive_log::read_all(&dirs(cluster, index).logs).pop().map(|record| record.zxid);
+        let logged = |index| last_logged(&dirs(cluster, index).logs);
         let applied = |index| cluster.server(index).monitor("zk_znode_count");
         running.map(|index| (logged(index), applied(index))).collect::<BTreeSet<_>>().len() == 1
     });
+}
+
+/// The last zxid in the logs of a running server. A new log of Apache is empty until it gets its header.
+fn last_logged(directory: &Path) -> Option<i64> {
+    let logs = naive_log::names(directory).into_iter().map(|name| directory.join(name));
+    let with_header = logs.filter(|log| log.metadata().expect("a log").len() > 0);
+    with_header.flat_map(|log| naive_log::read(&log)).last().map(|record| record.zxid)
 }
 
 /// Waits until all running members serve, and checks that each has so many of those znodes.
