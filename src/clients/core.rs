@@ -475,7 +475,7 @@ impl Core {
 
     /// Whether much memory was freed since this last returned true.
     pub(crate) fn has_freed_much(&mut self) -> bool {
-        self.replies.note_freed(self.listings.take_freed_bytes());
+        self.replies.note_freed(self.listings.take_freed_bytes() + self.watches.take_freed_bytes());
         self.replies.has_freed_much()
     }
 

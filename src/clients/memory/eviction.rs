@@ -64,7 +64,7 @@ impl Core {
         self.context.memory.set_charge(Charge {
             input: self.measured.input + self.load.input_bytes() + self.load.requests() * REQUEST_BYTES,
             output: self.measured.output + replies,
-            watches: self.measured.watches + self.watches.bytes(),
+            watches: self.measured.watches + self.watches.charged_bytes(),
         });
     }
 

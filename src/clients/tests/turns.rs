@@ -63,6 +63,26 @@ fn clients_that_leave_together_share_a_budget_and_free_all_their_memory() {
     )));
 }
 
+/// Danger: another core builds a large reply in memory that this core has not yet returned to the kernel.
+#[test]
+fn freed_watches_stay_charged_until_the_next_review() {
+    let mut story = Story::new();
+    let leaving = story.client();
+    watch(&mut story, leaving, "", 20 * BUDGET);
+    story.core.closed(leaving);
+    let charged_bytes = |story: &Story| {
+        story.core.update_charge(0);
+        story.core.context.memory.report();
+        story.core.context.counters.charged_bytes.get()
+    };
+    let before = story.core.watches.bytes() as u64;
+    (0..1000).for_each(|_| story.core.end_turn());
+    assert!(!story.core.watches.is_freeing());
+    assert!(charged_bytes(&story) >= before, "{} of {before} bytes", charged_bytes(&story));
+    assert_eq!(story.review_after(1), []);
+    assert!(charged_bytes(&story) < before / 10, "{} of {before} bytes", charged_bytes(&story));
+}
+
 /// Danger: thousands of clients restore a few hundred watches each, all in one turn.
 #[test]
 fn restored_watches_wait_once_long_reads_have_had_their_time() {

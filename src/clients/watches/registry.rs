@@ -59,6 +59,8 @@ pub(crate) struct WatchRegistry {
     bytes: usize,
     /// The value of `bytes` at the last [`Self::take_freed_bytes`].
     bytes_at_last_take: usize,
+    /// The most `bytes` from which [`Self::continue_freeing`] has started since then.
+    bytes_before_freeing: usize,
     /// `maxSessionWatches`.
     per_session: usize,
     refusal_warnings: LogThrottle,
@@ -84,6 +86,7 @@ impl WatchRegistry {
             table: WatchTable::default(),
             bytes: 0,
             bytes_at_last_take: 0,
+            bytes_before_freeing: 0,
             per_session: per_session.map_or(usize::MAX, |most| most.get() as usize),
             refusal_warnings: LogThrottle::default(),
             watchers: Vec::new(),
@@ -139,8 +142,15 @@ impl WatchRegistry {
         self.bytes
     }
 
-    /// By how much the table has shrunk since the last call.
+    /// Includes freed memory until the next review, which returns it to the kernel. Before that, no other
+    /// core can use it.
+    pub(crate) fn charged_bytes(&self) -> usize {
+        self.bytes.max(self.bytes_before_freeing)
+    }
+
+    /// By how much the table has shrunk since the last call. That memory is not charged any more.
     pub(crate) fn take_freed_bytes(&mut self) -> usize {
+        self.bytes_before_freeing = 0;
         std::mem::replace(&mut self.bytes_at_last_take, self.bytes).saturating_sub(self.bytes)
     }
 
@@ -213,6 +223,7 @@ impl WatchRegistry {
     /// Uses the rest of the turn to remove the watches of closed connections, and then to shrink the table. `free` gets each slot that
     /// has no watches left. A listing refers to the table's indices, so shrinking waits for it.
     pub(crate) fn continue_freeing(&mut self, reader: &Reader, is_listing: bool, mut free: impl FnMut(u32)) {
+        self.bytes_before_freeing = self.charged_bytes();
         // A stream of events must not keep memory from being freed.
         let mut left = self.work_left().max(bounds::watches_per_turn() / 4);
         while left > 0

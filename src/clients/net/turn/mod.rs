@@ -203,6 +203,10 @@ impl ClientCore {
     /// Measures the connections for the ledger, and resets those that the core evicts.
     #[cold]
     fn review_memory(&mut self, is_sweep: bool) {
+        // Other cores take freed memory as soon as the review reports it.
+        if self.core.has_freed_much() {
+            memory::give_back();
+        }
         let measure = |id| socket(&mut self.sockets, id).map(Socket::measure).unwrap_or_default();
         for id in self.core.review_memory(is_sweep, measure) {
             socket(&mut self.sockets, id).inspect(|socket| socket.discard_on_close());
