@@ -29,6 +29,7 @@ mod owner;
 mod prefetch;
 mod protocol;
 mod reader;
+mod recent_counts;
 mod records;
 mod retired;
 mod table;
@@ -52,6 +53,7 @@ use acl::AclBytes;
 use compact::Cursor;
 use heap::Heap;
 use long_values::LongValues;
+use recent_counts::RecentCounts;
 use records::{ChildStat, Creation, NEWEST, Slot};
 use retired::{Leftovers, Retirement};
 use std::{
@@ -75,6 +77,7 @@ struct Newest(AtomicI64);
 /// The state that the writer shares with the readers.
 struct Shared {
     newest: Newest,
+    recent_counts: RecentCounts,
     table: Table,
     hasher: PathHasher,
     long_values: LongValues,
@@ -151,6 +154,7 @@ impl Znodes {
         let (table, fill) = Table::new();
         let shared = Shared {
             newest: Newest(AtomicI64::new(0)),
+            recent_counts: RecentCounts::new(),
             table,
             hasher: PathHasher::new(hash_seed),
             long_values: LongValues::new(),
@@ -225,6 +229,8 @@ impl Znodes {
     /// for [`evict`](Self::evict).
     pub fn new_reader(&mut self, is_pinned: bool, core: Option<u16>) -> ZnodeReader {
         self.sort_new_children();
+        // A snapshot is loaded without transactions.
+        self.shared.recent_counts.record(self.newest, self.count);
         let cell = self.retirement.readers.register(self.newest.0, &self.shared.epoch, is_pinned, core);
         ZnodeReader::new(self.shared.clone(), cell, self.newest)
     }
@@ -269,6 +275,7 @@ impl Znodes {
         assert!(zxid >= self.newest, "the newest state never goes back");
         self.sort_new_children();
         self.newest = zxid;
+        self.shared.recent_counts.record(zxid, self.count);
         self.shared.newest.0.store(zxid.0, Ordering::Release);
         self.retirement.after_transaction(zxid.0, &self.shared, &mut self.fill);
     }

@@ -5,7 +5,7 @@
 
 use crate::{Key, NodeRef, Shared, node::first_visible, prefetch::Wanted, protocol::ReaderCell};
 use std::{
-    marker::PhantomData,
+    cell::Cell,
     ptr::NonNull,
     sync::{Arc, atomic::Ordering},
 };
@@ -25,13 +25,21 @@ pub struct ZnodeReader {
     newest_seen: Zxid,
     /// False while the reader is idle or evicted.
     is_active: bool,
-    /// Only one thread uses a reader at a time.
-    not_sync: PhantomData<std::cell::Cell<()>>,
+    /// The latest result of `count`, with its view. The cell also keeps a reader on one thread at a time.
+    counted: Cell<Option<(Zxid, usize)>>,
 }
 
 impl ZnodeReader {
     pub(crate) fn new(shared: Arc<Shared>, cell: Arc<ReaderCell>, view: Zxid) -> Self {
-        Self { shared, cell, view, held: NOT_HELD, newest_seen: view, is_active: true, not_sync: PhantomData }
+        Self {
+            shared,
+            cell,
+            view,
+            held: NOT_HELD,
+            newest_seen: view,
+            is_active: true,
+            counted: Cell::new(None),
+        }
     }
 
     /// The view.
@@ -166,6 +174,15 @@ impl ZnodeReader {
         let root = NonNull::new(self.shared.root.load(Ordering::Acquire)).expect("there is always a root");
         // SAFETY: as in `find`; the root is never deleted.
         unsafe { NodeRef::new(root, self.view.0) }
+    }
+
+    /// The number of nodes at this view, with the root, unless the writer is far ahead. Once found, it stays
+    /// available until the view moves.
+    pub fn count(&self) -> Option<usize> {
+        let known = self.counted.get().filter(|(view, _)| *view == self.view);
+        let counted = known.or_else(|| Some((self.view, self.shared.recent_counts.at(self.view)?)));
+        self.counted.set(counted);
+        counted.map(|(_, count)| count)
     }
 
     /// The view below which this reader will never read.

@@ -70,6 +70,11 @@ impl Reader {
         self.znodes.node(self.znodes.key(path))
     }
 
+    /// The number of nodes at this view, with the root. `None` if the view is too old for it to be known.
+    pub fn node_count(&self) -> Option<usize> {
+        self.znodes.count()
+    }
+
     /// The node whose path is exactly these bytes, which need not be UTF-8.
     #[inline]
     pub fn node_named(&self, path: &[u8]) -> Option<NodeRef<'_>> {

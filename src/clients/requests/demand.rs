@@ -41,11 +41,14 @@ pub(super) fn time_needed(reader: &Reader, replies: &ReplyWriter, op: OpCode, bo
                 .filter(|node| !replies.has_cached_list(node) && lists::is_long(node))?;
             (true, if lists::needs_pieces(&node) { Demand::SeveralTurns } else { Demand::OneTurn })
         }
-        // A count is short only for a znode without children. `short_count` is `None` for a large subtree.
-        OpCode::GetAllChildrenNumber => match lists::short_count(&node_of(reader, body)?) {
-            Some(count) => (count > 0, Demand::OneTurn),
-            None => (true, Demand::SeveralTurns),
-        },
+        // A walk is short only for a znode without children. `short_count` is `None` for a large subtree.
+        OpCode::GetAllChildrenNumber => {
+            let node = node_of(reader, body).filter(|node| lists::known_count(reader, node).is_none())?;
+            match lists::short_count(&node) {
+                Some(count) => (count > 0, Demand::OneTurn),
+                None => (true, Demand::SeveralTurns),
+            }
+        }
         OpCode::SetWatches | OpCode::SetWatches2 => (body.len() >= FEW_WATCHES_BYTES, Demand::OneTurn),
         OpCode::MultiRead => {
             (body.len() >= large_bytes || multi_read_bytes(reader, body) >= large_bytes, Demand::OneTurn)

@@ -307,7 +307,8 @@ impl LocalReads<'_> {
         let root_count = i32::from(path.is_empty());
         let header = self.ok_header(xid);
         let view = ClientView::of(self.context, self.reader, connection);
-        match view.node(path, Perms::READ).map(|node| (lists::short_count(&node), node)) {
+        let count = |node| lists::known_count(self.reader, &node).or_else(|| lists::short_count(&node));
+        match view.node(path, Perms::READ).map(|node| (count(node), node)) {
             Ok((Some(count), _)) => {
                 self.replies.write(connection, header, |out| out.put_i32(root_count + count))
             }

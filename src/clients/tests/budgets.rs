@@ -159,7 +159,7 @@ fn long_reads_yield_to_short_requests() {
     let mut story = Story::new();
     let ids @ [first, second] = [(); 2].map(|()| story.client());
     story.core.scheduler.add_read_time(limits::LONG_READS_NS_PER_TURN + 1);
-    ids.iter().for_each(|id| story.ask(*id, 1, &Request::GetAllChildrenNumber("/".into())));
+    ids.iter().for_each(|id| story.ask(*id, 1, &Request::GetAllChildrenNumber("/zookeeper".into())));
     for _ in 0..2 {
         story.core.end_turn();
         assert!(story.unsent(first) + story.unsent(second) == 0 && story.core.scheduler.awaits_turn());

@@ -107,7 +107,7 @@ fn large_subtree_is_counted_in_pieces_at_the_view_of_its_request() {
     let total = paths.len() as i32;
     story.ask(first, 1, &Request::GetAllChildrenNumber("/p".into()));
     story.ask(first, 2, &Request::Ping);
-    story.ask(second, 1, &Request::GetAllChildrenNumber("".into()));
+    story.ask(second, 1, &Request::GetAllChildrenNumber("/p".into()));
     assert!(story.got(first).is_empty() && story.unsent(second) == 0, "one count at a time");
     paths.reverse();
     change(&mut story, &paths[..5000], delete);
@@ -121,8 +121,38 @@ fn large_subtree_is_counted_in_pieces_at_the_view_of_its_request() {
     };
     let got = story.got(first);
     assert_eq!((number(&got[0]), got[1].reply().0), (total, Xid::PING.0));
-    assert_eq!(number(&story.got(second)[0]), total - 10_000 + 6);
+    assert_eq!(number(&story.got(second)[0]), total - 10_000);
     assert_eq!((story.core.replies.list_view(), story.core.replies.blocks().used_bytes()), (None, 0));
+}
+
+/// T25. Danger: the count of all nodes walks the tree; or it is wrong if the tree is far ahead of the core.
+#[test]
+fn root_is_counted_at_once_unless_the_tree_is_far_ahead() {
+    let mut story = Story::with_lane(8192, |_| {});
+    let [counter, writer] = [(); 2].map(|()| story.client());
+    let paths = Vec::from_iter((0..3 * limits::LIST_PIECE_CHILDREN).map(|number| format!("/{number}")));
+    for some in paths.chunks(5000) {
+        let multi = Request::Multi(some.iter().map(|path| create(path)).collect());
+        assert_eq!(code_of(&mut story, writer, &multi), ErrorCode::OK);
+    }
+    let numbers = |story: &mut Story| {
+        Vec::from_iter(story.got(counter).iter().map(|got| match got {
+            Got::Reply(_, ErrorCode::OK, _, body) => {
+                u32::from_be_bytes(body[..].try_into().unwrap()) as usize
+            }
+            other => panic!("{other:?}"),
+        }))
+    };
+    story.ask(counter, 1, &Request::GetAllChildrenNumber("/".into()));
+    story.ask(counter, 2, &Request::GetAllChildrenNumber("".into()));
+    assert_eq!(numbers(&mut story), [paths.len() + 3, paths.len() + 4]);
+
+    assert_eq!(code_of(&mut story, writer, &create("/last")), ErrorCode::OK);
+    story.tree.set_last_applied(Zxid(story.tree.last_applied().0 + 1024));
+    story.ask(counter, 3, &Request::GetAllChildrenNumber("".into()));
+    assert_eq!(numbers(&mut story), []);
+    (0..30).for_each(|_| story.core.end_turn());
+    assert_eq!(numbers(&mut story), [paths.len() + 5]);
 }
 
 /// Danger: one address takes all the connections that there is memory for.

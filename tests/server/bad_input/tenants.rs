@@ -153,17 +153,17 @@ fn count_of_all_znodes_does_not_stop_other_clients() {
     let server = start(2, "memoryLimit=0");
     let (mut client, count) = (server.client(TIMEOUT_MS), size(40_000, 10_000_000));
     let create = |path: String| (OpCode::Create, client::create(&path, None, &[Acl::OPEN], 0));
+    client.call(OpCode::Multi, &client::multi(&[create("/all".into())])).expect("a multi");
     for parent in 0..count / 1000 {
-        let children = (1..1000).map(|child| format!("/{parent}/{child}"));
-        let parts: Vec<_> = [format!("/{parent}")].into_iter().chain(children).map(create).collect();
+        let children = (1..1000).map(|child| format!("/all/{parent}/{child}"));
+        let parts: Vec<_> = [format!("/all/{parent}")].into_iter().chain(children).map(create).collect();
         client.call(OpCode::Multi, &client::multi(&parts)).expect("a multi");
     }
     beside_a_good_client(&server, |answers| {
         for _ in 0..3 {
             let number =
-                client.call(OpCode::GetAllChildrenNumber, &client::path_alone("/")).expect("a count");
-            // With three system nodes and the good client's.
-            assert_eq!(number, (count as u32 + 4).to_be_bytes());
+                client.call(OpCode::GetAllChildrenNumber, &client::path_alone("/all")).expect("a count");
+            assert_eq!(number, (count as u32).to_be_bytes());
             progress(answers, "a count");
         }
     });

@@ -38,6 +38,11 @@ pub(crate) fn needs_pieces(node: &NodeRef<'_>) -> bool {
     child_count(node) > bounds::list_piece_children() || estimated_bytes(node) > bounds::list_piece_bytes()
 }
 
+/// The number of descendants of `node`, if it is known without a walk.
+pub(crate) fn known_count(reader: &Reader, node: &NodeRef<'_>) -> Option<i32> {
+    node.is_root().then(|| reader.node_count())?.map(|count| count as i32 - 1)
+}
+
 /// The number of descendants of `node`, unless there are too many to count at once.
 pub(crate) fn short_count(node: &NodeRef<'_>) -> Option<i32> {
     let most = bounds::short_count_nodes();
