@@ -5,6 +5,8 @@ if [ $# = 0 ]; then
     echo "USAGE: $0 zookeeper_host:port[/path] [-zk-tls-config-file file] [args...]"
     exit 1
 fi
+# Kafka has no JLine, so its shell prints no prompts.
+export ZKFAST_JLINE=false
 export CLIENT_JVMFLAGS="${CLIENT_JVMFLAGS:-} ${KAFKA_OPTS:-}"
 
 # The option may stand anywhere, even after the command.

@@ -76,6 +76,15 @@
                   <groupId>org.apache.zookeeper</groupId><artifactId>zookeeper-jute</artifactId><version>3.6.4</version>
                   <outputDirectory>${apache}/3.6</outputDirectory>
                 </artifactItem>
+                <!-- The line editors of zkCli.sh: in the distributions of 3.10.0, and of 3.6.4 to 3.9.3. -->
+                <artifactItem>
+                  <groupId>org.jline</groupId><artifactId>jline</artifactId><version>3.30.14</version>
+                  <outputDirectory>${apache}/jline</outputDirectory>
+                </artifactItem>
+                <artifactItem>
+                  <groupId>jline</groupId><artifactId>jline</artifactId><version>2.14.6</version>
+                  <outputDirectory>${apache}/jline</outputDirectory>
+                </artifactItem>
               </artifactItems>
             </configuration>
           </execution>

@@ -4,7 +4,7 @@ use super::{
     error::{AtPath, CommandError, CommandResult},
     json::{IdentityJson, JsonLine},
     state::Shell,
-    syntax::Invocation,
+    syntax::{Invocation, QUOTING_ADVICE},
 };
 use serde_json::Value;
 use zkfast_client::{ChildNames, path};
@@ -18,39 +18,37 @@ fn permission(letter: char) -> Option<Perms> {
     Perms::LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, bit)| *bit)
 }
 
-/// Parses `scheme:id:perms,...`. As zkCli does, it skips an invalid part with a warning (`AclParser`).
-pub(super) fn parse<'a>(shell: &mut Shell, text: &'a str) -> Vec<Acl<'a>> {
-    let mut acl = Vec::new();
-    for entry in text.trim_end_matches(',').split(',') {
-        let parts = entry.split_once(':').and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once(':')?)));
-        let Some((scheme, (id, letters))) = parts else {
-            shell.output.note(&format!("{entry} does not have the form scheme:id:perm"));
-            continue;
-        };
-        let mut perms = Perms(0);
-        for letter in letters.chars() {
-            match permission(letter) {
-                Some(bit) => perms = perms.or(bit),
-                None => shell.output.note(&format!("Unknown perm type: {letter}")),
-            }
-        }
-        acl.push(Acl { perms, id: Id::new(scheme, id) });
-    }
-    acl
+/// The permissions that `letters` name, or the first unknown letter.
+fn permissions(letters: &str) -> Result<Perms, char> {
+    letters.chars().try_fold(Perms(0), |all, letter| Ok(all.or(permission(letter).ok_or(letter)?)))
 }
 
-/// The error for an empty ACL. Java's client refuses that itself, so zkCli prints `null` as the path.
-pub(super) fn empty() -> CommandError {
-    CommandError::refused(ErrorCode::INVALID_ACL, "null")
+/// Parses `scheme:id:perms,...`. zkCli skips an invalid part (`AclParser`), so that `read` grants delete and
+/// admin, and `RW` nothing. This shell refuses it under both of its names.
+pub(super) fn parse(text: &str) -> Result<Vec<Acl<'_>>, CommandError> {
+    text.trim_end_matches(',').split(',').map(parse_entry).collect()
+}
+
+fn parse_entry(entry: &str) -> Result<Acl<'_>, CommandError> {
+    let parts = entry.split_once(':').and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once(':')?)));
+    let (scheme, (id, letters)) = parts.ok_or_else(|| {
+        CommandError::invalid(format!(
+            "{entry} does not have the form scheme:id:perm\nAn ACL looks like world:anyone:r,ip:10.0.0.1:cdrwa. {QUOTING_ADVICE}"
+        ))
+    })?;
+    let perms = permissions(letters).map_err(|letter| {
+        CommandError::invalid(format!(
+            "Unknown perm type: {letter}\nEnd each entry with some of the letters c (create), d (delete), r (read), \
+             w (write) and a (admin)."
+        ))
+    })?;
+    Ok(Acl { perms, id: Id::new(scheme, id) })
 }
 
 /// The inverse of [`acl_json`]; `None` for anything else.
 pub(super) fn from_json(value: &Value) -> Option<Vec<Acl<'static>>> {
     let entry = |entry: &Value| {
-        let perms = entry["perms"]
-            .as_str()?
-            .chars()
-            .try_fold(Perms(0), |all, letter| Some(all.or(permission(letter)?)))?;
+        let perms = permissions(entry["perms"].as_str()?).ok()?;
         Some(Acl { perms, id: Id::new(entry["scheme"].as_str()?, entry["id"].as_str()?).into_owned() })
     };
     value.as_array()?.iter().map(entry).collect()
@@ -82,11 +80,8 @@ pub(super) fn get(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
 
 pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let path = invocation.path();
-    let acl = parse(shell, invocation.operand(1).unwrap_or_default());
+    let acl = parse(invocation.operand(1).unwrap_or_default())?;
     let version = invocation.version()?;
-    if acl.is_empty() {
-        return Err(empty());
-    }
     if invocation.has("R") {
         return set_recursively(shell, path, &acl, version);
     }

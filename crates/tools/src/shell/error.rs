@@ -15,6 +15,9 @@ pub(super) enum CommandError {
     /// The arguments do not fit the command.
     #[error("Wrong arguments")]
     Usage,
+    /// The command would ignore an operand.
+    #[error("Too many arguments.")]
+    TooManyOperands,
     /// The command does not support this word.
     #[error("Unsupported argument: {0}")]
     UnexpectedWord(String),
@@ -68,6 +71,7 @@ impl CommandError {
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => 141,
             Self::Invalid(_)
             | Self::Usage
+            | Self::TooManyOperands
             | Self::UnexpectedWord(_)
             | Self::Request(..)
             | Self::Reported

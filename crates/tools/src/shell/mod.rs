@@ -23,6 +23,7 @@ mod queued;
 mod quota;
 mod restore;
 mod restore_plan;
+mod script;
 mod sequence;
 mod signals;
 mod snapshot;
@@ -45,23 +46,19 @@ use crate::{
         history::client_address,
         place::{self, ToolInput},
     },
-    text::table,
 };
 use error::CommandError;
-use options::ShellOptions;
+use options::{OnError, ShellOptions};
 use state::{SharedShell, Shell};
 use std::{
     ffi::OsString,
-    io::{self, BufRead, IsTerminal, Read},
+    io::{self, IsTerminal},
     path::Path,
     process::ExitCode,
 };
 use undo::{UndoOutcome, request::UndoRequest};
 use zkfast_config::StartError;
 use zkfast_host::installation::scripts::Script;
-
-/// The longest line of a script: many times the largest value that a server takes by default.
-const LINE_BYTES_MAX: u64 = 64 << 20;
 
 /// The exit code of `zkfast undo` if it could not reverse all selected changes.
 const INCOMPLETE: u8 = 3;
@@ -75,7 +72,7 @@ fn is_zk_cli() -> bool {
     Script::of_process() == Some(Script::Cli)
 }
 
-/// Runs the shell. The exit code is that of its last command. `is_verb` recognizes zkfast's other commands.
+/// Runs the shell. `is_verb` recognizes zkfast's other commands.
 pub(crate) fn run(words: &[OsString], is_verb: fn(&str) -> bool) -> Result<ExitCode, StartError> {
     // Java replaces bytes that are not UTF-8.
     let replaced: Vec<OsString> =
@@ -93,7 +90,7 @@ pub(crate) fn run(words: &[OsString], is_verb: fn(&str) -> bool) -> Result<ExitC
     shell.is_verb = is_verb;
     let greeted = greet(&mut shell, has_command, is_terminal);
     shell.end_command(greeted);
-    if (options.waits_for_connection || options.stops_on_error) && shell.exit_code != 0 {
+    if (options.waits_for_connection || options.on_error == Some(OnError::Stop)) && shell.exit_code != 0 {
         // As zkCli does: no command runs without a connection.
     } else if has_command {
         shared.keep_alive(|_| {});
@@ -106,7 +103,7 @@ pub(crate) fn run(words: &[OsString], is_verb: fn(&str) -> bool) -> Result<ExitC
         if is_terminal {
             editor::run(&shared)?
         } else {
-            run_script(&shared, options.stops_on_error)
+            script::run(&shared, options.on_error)
         }
         shell = shared.lock();
     }
@@ -148,7 +145,8 @@ fn greet(shell: &mut Shell, has_command: bool, is_terminal: bool) -> Result<(), 
             shell.output.text("Welcome to ZooKeeper!")?;
         }
         if !has_command && !is_terminal {
-            shell.output.text("JLine support is disabled")?;
+            let state = if script::shows_prompts(shell) { "enabled" } else { "disabled" };
+            shell.output.text(&format!("JLine support is {state}"))?;
         }
     } else if !has_command && is_terminal {
         shell.output.text("Type 'help' for the commands. Tab completes commands and paths.")?;
@@ -158,39 +156,4 @@ fn greet(shell: &mut Shell, has_command: bool, is_terminal: bool) -> Result<(), 
         shell.connect("")?;
     }
     Ok(())
-}
-
-/// Runs the lines of standard input as they arrive.
-fn run_script(shared: &SharedShell, stops_on_error: bool) {
-    // Ignore write errors: the next command detects a closed standard output.
-    shared.keep_alive(|text| table::print(&text));
-    let mut input = io::stdin().lock();
-    for number in 1_u64.. {
-        let mut line = Vec::new();
-        let read = input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
-        let mut shell = shared.lock();
-        let problem = match read {
-            Ok(0) => return,
-            Ok(count) if count as u64 == LINE_BYTES_MAX => format!("A line has {count} bytes or more."),
-            Ok(_) => {
-                let text = &*String::from_utf8_lossy(zkfast_text::encoding::without_mark(&line));
-                if str::from_utf8(&line).is_ok() || syntax::is_comment(text) || is_zk_cli() {
-                    commands::execute_line(&mut shell, text);
-                } else {
-                    shell.end_command(Err(CommandError::invalid(options::NOT_UTF8)));
-                }
-                if shell.has_quit {
-                    return;
-                }
-                if stops_on_error && shell.exit_code != 0 {
-                    return shell.output.note(&format!("Stopped at line {number}."));
-                }
-                continue;
-            }
-            Err(error) => format!("Cannot read standard input: {error}."),
-        };
-        return shell.end_command(Err(CommandError::Invalid(format!(
-            "{problem} The rest of the input was not run."
-        ))));
-    }
 }

@@ -8,7 +8,7 @@ use super::{
     queued::QueuedOperation,
     state::Shell,
     subtree,
-    syntax::Invocation,
+    syntax::{Invocation, refuse_unless_zk_cli},
 };
 use crate::{inherited_acl, text::json::compact};
 use base64::{
@@ -79,7 +79,7 @@ fn data(shell: &Shell, invocation: &Invocation) -> Result<Option<Vec<u8>>, Comma
 pub(super) fn create(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (path, mode, data) = (invocation.path(), create_mode(invocation)?, data(shell, invocation)?);
     let acl = invocation.operand(if invocation.has("file") { 1 } else { 2 });
-    let acl = acl.map_or(vec![Acl::OPEN], |text| acl::parse(shell, text));
+    let acl = acl.map_or(Ok(vec![Acl::OPEN]), acl::parse)?;
     if let Some(transaction) = &mut shell.transaction {
         if invocation.has("p") {
             return Err(CommandError::invalid("'create -p' cannot be part of a transaction."));
@@ -95,10 +95,6 @@ pub(super) fn create(shell: &mut Shell, invocation: &Invocation) -> CommandResul
         created = shell.client().create(path, data.as_deref(), &acl, mode);
     }
     match created.as_ref().err().and_then(ClientError::code) {
-        Some(code @ ErrorCode::INVALID_ACL) if acl.is_empty() => {
-            shell.output.note(&keeper_message(code, ""));
-            return Err(acl::empty());
-        }
         Some(code @ ErrorCode::INVALID_ACL) => shell.output.note(&keeper_message(code, path)),
         Some(ErrorCode::EPHEMERAL_ON_LOCAL_SESSION) => {
             shell.output.note("Unable to create ephemeral node on a local session");
@@ -118,13 +114,13 @@ pub(super) fn report_created(shell: &mut Shell, created: &str, mode: CreateMode)
 pub(super) fn delete(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let (path, mut version) = (invocation.path(), invocation.version()?);
     if let Some(second) = invocation.operand(1) {
+        let positional = second.parse().ok().filter(|_| !invocation.has("v"));
+        refuse_unless_zk_cli(positional.is_none(), || CommandError::TooManyOperands)?;
         shell.output.note(
             "'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.",
         );
         // Obey this version. zkCli ignores it, and may delete a node that the caller meant to protect.
-        if !invocation.has("v") {
-            version = second.parse().unwrap_or(version);
-        }
+        version = positional.unwrap_or(version);
     }
     if let Some(transaction) = &mut shell.transaction {
         return transaction.push(path, QueuedOperation::Delete { version });
@@ -133,18 +129,25 @@ pub(super) fn delete(shell: &mut Shell, invocation: &Invocation) -> CommandResul
 }
 
 /// `-w`, or the second operand that meant the same before ZooKeeper 3.5.
-fn wants_watch(shell: &mut Shell, invocation: &Invocation, name: &str, options: &str) -> bool {
-    let is_old_style = invocation.operands.len() > 1;
-    if is_old_style {
+fn wants_watch(
+    shell: &mut Shell,
+    invocation: &Invocation,
+    name: &str,
+    options: &str,
+) -> Result<bool, CommandError> {
+    let second = invocation.operand(1);
+    if let Some(word) = second {
+        refuse_unless_zk_cli(!matches!(word, "true" | "watch"), || CommandError::TooManyOperands)?;
         let advice =
             format!("'{name} path [watch]' has been deprecated. Please use '{name} {options} path' instead.");
         shell.output.note(&advice);
     }
-    is_old_style || invocation.has("w")
+    Ok(second.is_some() || invocation.has("w"))
 }
 
 pub(super) fn get(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
-    let (path, watch) = (invocation.path(), wants_watch(shell, invocation, "get", "[-s] [-w]"));
+    let (path, watch) = (invocation.path(), wants_watch(shell, invocation, "get", "[-s] [-w]")?);
+    invocation.refuse_two_of(&["b", "x"])?;
     let is_raw = invocation.has("raw");
     if is_raw && ["s", "b", "x"].iter().any(|name| invocation.has(name)) {
         return Err(CommandError::invalid("-raw cannot be combined with -s, -b or -x."));
@@ -192,7 +195,8 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
 }
 
 pub(super) fn ls(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
-    let (path, watch) = (invocation.path(), wants_watch(shell, invocation, "ls", "[-w]"));
+    let (path, watch) = (invocation.path(), wants_watch(shell, invocation, "ls", "[-w]")?);
+    invocation.refuse_two_of(&["s", "R"])?;
     if invocation.has("R") {
         return subtree::list(shell, path, watch);
     }
@@ -218,7 +222,7 @@ pub(super) fn ls(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
 }
 
 pub(super) fn stat(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
-    let (path, watch) = (invocation.path(), wants_watch(shell, invocation, "stat", "[-w]"));
+    let (path, watch) = (invocation.path(), wants_watch(shell, invocation, "stat", "[-w]")?);
     let stat = shell.client().exists(path, watch).at(path)?;
     let stat = stat.ok_or_else(|| CommandError::refused(ErrorCode::NO_NODE, path))?;
     shell.output.node_stat(path, &stat, true)

@@ -21,7 +21,8 @@ Options:
   -server HOST:PORT[,...][/CHROOT]  The servers [default: localhost:2181]
   -timeout MS                       The session timeout [default: 30000]
   -waitforconnection                Keep trying to connect until that timeout is over
-  -e, --stop-on-error               End a script at the first command that fails
+  --keep-going                      Run the rest of a script after a command has failed
+  -e, --stop-on-error               End a script at that command: the default, except as zkCli.sh
   -r                                Accept a read-only server
   --ca FILE                         Use TLS, and trust the authorities in this PEM file
   --cert FILE                       Use TLS with the client certificate and key in this PEM file
@@ -34,8 +35,24 @@ pub(super) const NOT_UTF8: &str =
     "A command must be UTF-8; write other bytes with 'set -file', or in base64 with 'set -b'.";
 
 /// The names from which a mistyped option gets its suggestion.
-const NAMES: [&str; 7] =
-    ["-server", "-timeout", "-waitforconnection", "-r", "-client-configuration", "--config", "--output"];
+const NAMES: [&str; 8] = [
+    "--keep-going",
+    "-server",
+    "-timeout",
+    "-waitforconnection",
+    "-r",
+    "-client-configuration",
+    "--config",
+    "--output",
+];
+
+/// What a script does after a command has failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnError {
+    Stop,
+    /// Runs the other commands, and still fails at the end.
+    KeepGoing,
+}
 
 #[derive(Default)]
 pub(super) struct ShellOptions {
@@ -44,7 +61,7 @@ pub(super) struct ShellOptions {
     pub(super) accepts_read_only: bool,
     pub(super) waits_for_connection: bool,
     pub(super) ignores_chroot: bool,
-    pub(super) stops_on_error: bool,
+    pub(super) on_error: Option<OnError>,
     pub(super) config_dir: Option<PathBuf>,
     pub(super) is_json: bool,
     /// The one command to run, with its arguments; empty if there is none.
@@ -90,7 +107,8 @@ impl ShellOptions {
                 "client-configuration" => connection.client_configuration = Some(value()?.into()),
                 "config" => options.config_dir = Some(value()?.into()),
                 "output" => format = value()?,
-                "e" | "stop-on-error" => options.stops_on_error = true,
+                "e" | "stop-on-error" => options.on_error = Some(OnError::Stop),
+                "keep-going" => options.on_error = Some(OnError::KeepGoing),
                 // zkCli skips `--` in front of the command.
                 "" if word == "--" => {}
                 "h" | "help" => return Ok(None),

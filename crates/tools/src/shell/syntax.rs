@@ -1,8 +1,18 @@
 //! Splits a line into words, and parses words into options and operands. The rules are those of zkCli and its
 //! parser, Commons CLI's `DefaultParser`.
 
-use super::error::CommandError;
+use super::{
+    error::{CommandError, CommandResult},
+    is_zk_cli,
+};
 use std::str::FromStr;
+
+pub(super) const QUOTING_ADVICE: &str = "Put quotes around an argument that contains spaces.";
+
+/// zkCli ignores a part of some inputs, and scripts for it rely on that. Under its own name, the shell refuses them.
+pub(super) fn refuse_unless_zk_cli(is_misread: bool, error: impl FnOnce() -> CommandError) -> CommandResult {
+    if is_misread && !is_zk_cli() { Err(error()) } else { Ok(()) }
+}
 
 /// Only a whole line is a comment: after a command, `#` may be data.
 pub(super) fn is_comment(line: &str) -> bool {
@@ -11,14 +21,33 @@ pub(super) fn is_comment(line: &str) -> bool {
 
 /// Splits at white space. Quotes of either kind count at the start of a word only, and nothing is escaped.
 pub(super) fn words(line: &str) -> Vec<String> {
+    split(line).0
+}
+
+/// Like [`words`], but refuses quotes that do not enclose a whole word.
+pub(super) fn checked_words(line: &str) -> Result<Vec<String>, CommandError> {
+    let (words, has_stray_quote) = split(line);
+    refuse_unless_zk_cli(has_stray_quote, || {
+        CommandError::invalid(
+            "A quote is not closed at the end of its argument. Enclose the whole argument in the other kind of \
+             quotes, or use -file. A backslash escapes nothing.",
+        )
+    })?;
+    Ok(words)
+}
+
+/// The words, and whether a quote is left open or closed inside a word.
+fn split(line: &str) -> (Vec<String>, bool) {
     let is_space = |char: char| char.is_ascii_whitespace();
-    let mut words = Vec::new();
+    let (mut words, mut has_stray_quote) = (Vec::new(), false);
     let mut rest = line.trim_start_matches(is_space);
     while let Some(first) = rest.chars().next() {
         if matches!(first, '"' | '\'') {
             rest = &rest[1..];
             // A quote that is never closed is dropped.
-            if let Some((word, after)) = rest.split_once(first) {
+            let closed = rest.split_once(first);
+            has_stray_quote |= closed.is_none_or(|(_, after)| after.starts_with(|char| !is_space(char)));
+            if let Some((word, after)) = closed {
                 words.push(word.to_owned());
                 rest = after;
             }
@@ -29,7 +58,7 @@ pub(super) fn words(line: &str) -> Vec<String> {
         }
         rest = rest.trim_start_matches(is_space);
     }
-    words
+    (words, has_stray_quote)
 }
 
 /// The options and operands that a command was given.
@@ -146,6 +175,24 @@ impl Invocation {
                 "The option '{second}' was specified but an option from this group has already been selected: '{first}'"
             ))),
         }
+    }
+
+    /// Refuses two different options of `names`, of which the command would obey only one.
+    pub(super) fn refuse_two_of(&self, names: &[&str]) -> CommandResult {
+        let given = Vec::from_iter(names.iter().copied().filter(|name| self.has(name)));
+        refuse_unless_zk_cli(given.len() > 1, || {
+            CommandError::invalid(format!("-{} cannot be combined.", given.join(" and -")))
+        })
+    }
+
+    /// Refuses a second value of an option that is not `repeatable`. The command would use the first.
+    pub(super) fn refuse_repeats(&self, repeatable: &[&str]) -> CommandResult {
+        let mut single = self.options.iter().map(|(name, _)| name).filter(|name| !repeatable.contains(name));
+        single.try_for_each(|name| {
+            refuse_unless_zk_cli(self.values(name).nth(1).is_some(), || {
+                CommandError::invalid(format!("-{name} is given more than once."))
+            })
+        })
     }
 
     /// The first operand; `/` for a command that was given none.

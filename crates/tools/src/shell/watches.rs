@@ -33,6 +33,7 @@ pub(super) fn remove(shell: &mut Shell, invocation: &Invocation) -> CommandResul
         ("p", WatcherKind::Persistent),
         ("r", WatcherKind::PersistentRecursive),
     ];
+    invocation.refuse_two_of(&["c", "d", "p", "r", "a"])?;
     let kind =
         kinds.iter().find(|(name, _)| invocation.has(name)).map_or(WatcherKind::Any, |(_, kind)| *kind);
     let path = invocation.path();

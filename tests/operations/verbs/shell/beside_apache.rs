@@ -2,7 +2,7 @@
 
 use super::Bench;
 use std::{os::unix::fs::symlink, process::Command};
-use support::{Kind, Ran, Settings, script};
+use support::{Kind, Ran, Settings, script, tools};
 
 /// Both shells print dates in this zone.
 const ZONE: &str = "Asia/Tokyo";
@@ -115,10 +115,60 @@ fn a_session_through_the_link_is_zk_cli_s() {
     };
     let expected = transcript(&mut java(&["org.apache.zookeeper.ZooKeeperMain"]));
     assert!(expected.2.len() >= 7, "{expected:#?}");
-    let seen = transcript(Command::new(&link).env("TZ", zone()));
+    let seen = transcript(Command::new(&link).env("TZ", zone()).env("ZKFAST_JLINE", "false"));
     assert!(seen == expected, "zkCli: {expected:#?}\nzkfast: {seen:#?}");
 
     let one = Ran::of(Command::new(&link).args(["-server", &address, "ls", "/"]), "");
     let banner = "WATCHER::\n\nWatchedEvent state:SyncConnected type:None path:null zxid: -1";
     assert_eq!(one.ok(), format!("Connecting to {address}\n\n{banner}\n[zookeeper]\n"));
+}
+
+/// The lines that zkCli prints for a piped script with these jars first on its class path, and those of zkfast.
+/// Events are left out, because zkCli prints them on a thread of their own.
+fn piped(bench: &Bench, jars: &[&str], script: &str) -> [Vec<String>; 2] {
+    let address = bench.server.address.to_string();
+    let link = bench.home.path().join("zkCli.sh");
+    symlink(support::program(), &link).expect("a link");
+    let paths = jars.iter().map(|name| tools::require(name)).map(|path| match path.is_dir() {
+        true => format!("{}/*:", path.display()),
+        false => format!("{}:", path.display()),
+    });
+    let class_path = paths.collect::<String>() + &tools::class_path();
+    [java(&["-cp", &class_path, "org.apache.zookeeper.ZooKeeperMain"]), Command::new(&link)].map(
+        |mut command| {
+            let out = Ran::of(command.args(["-server", &address, "-waitforconnection"]), script).ok();
+            // An event can begin in the middle of a line.
+            let mut parts = out.split("\nWATCHER::\n");
+            let mut text = parts.next().unwrap_or_default().to_owned();
+            for part in parts {
+                let (before, event) = part.split_once("\nWatchedEvent").unwrap_or((part, "\n"));
+                text += before;
+                text += event.split_once('\n').expect("a whole line").1;
+            }
+            text.split('\n').filter(|line| !line.is_empty()).map(str::to_owned).collect()
+        },
+    )
+}
+
+/// O117. Danger: `echo 'ls /' | zkCli.sh | tail -n2 | head -n1` gives another line than with Apache's distribution.
+#[test]
+#[ignore = "needs java"]
+fn piped_commands_have_the_prompts_of_jline_2() {
+    let jars = ["apache/jline/jline-2.14.6.jar", "apache/3.6"];
+    let [theirs, ours] = piped(&bench(), &jars, "ls /\n\nget /missing\nls /zookeeper\n");
+    assert!(theirs.last().is_some_and(|line| line.ends_with("(CONNECTED) 3] ")), "{theirs:?}");
+    assert_eq!(ours, theirs);
+}
+
+/// JLine 3 prints each result after the prompt. Danger: a script that removes the prompt gets another value.
+#[test]
+#[ignore = "needs java"]
+fn piped_commands_end_as_with_jline_3() {
+    let endings =
+        piped(&bench(), &["apache/jline/jline-3.30.14.jar"], "ls /\rls /zookeeper\r").map(|lines| {
+            let [.., result, prompt] = &lines[..] else { panic!("{lines:?}") };
+            assert!(prompt.starts_with("[zk: ") && prompt.ends_with("(CONNECTED) 2] "), "{lines:?}");
+            result.rsplit(") 1] ").next().map(str::to_owned)
+        });
+    assert_eq!(endings, ["[config, quota]"; 2].map(|line| Some(line.to_owned())));
 }

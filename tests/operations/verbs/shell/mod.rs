@@ -7,6 +7,7 @@ mod extras;
 mod full_tree;
 mod keeper;
 mod leaks;
+mod misread;
 mod parents;
 mod past;
 mod recovery;
@@ -52,5 +53,10 @@ impl Bench {
     /// Commands on standard input.
     fn script(&self, lines: &str) -> Ran {
         Ran::of(&mut self.command(&[]), lines)
+    }
+
+    /// The same for a script that is meant to go on after errors.
+    fn keep_going(&self, lines: &str) -> Ran {
+        Ran::of(&mut self.command(&["--keep-going"]), lines)
     }
 }

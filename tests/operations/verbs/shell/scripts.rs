@@ -39,11 +39,17 @@ fn any_bytes_survive_set_and_get_through_pipes() {
 
 /// Danger: a script deletes the original after its copy has failed.
 #[test]
-fn script_stops_at_exit_or_on_request_at_the_first_error() {
+fn script_stops_at_exit_or_at_the_first_error() {
     let bench = Bench::new();
     let script = "# it's a comment\ncreate /a #fff\n  # another\nget /missing\ndelete /a";
     Ran::of(&mut bench.command(&["-e"]), script).fails(1, "/missing\nStopped at line 4.");
-    bench.script("get /missing\n# comment\nexit\ndelete /a").fails(1, "/missing");
+    bench.script("export /a /no/directory/file\ndeleteall /a").fails(1, "line 1. With --keep-going");
+    bash(&bench, r"printf 'get /missing\ndelete /a' | zkCli -e").fails(1, "Stopped at line 1.");
+    for end in ["", "quit\ndelete /a", "exit 0", "quit now\ndelete /a"] {
+        let ran = bench.keep_going(&format!("get /missing\n# comment\nget /a\n{end}"));
+        assert_eq!((ran.code, ran.out.as_str()), (1, "#fff\n"), "{ran:?}");
+    }
+    assert!(bash(&bench, r"printf 'get /missing\nget /a' | zkCli").ok().contains("\n#fff\n"));
     assert_eq!(bench.script("exit 7\ndelete /a").code, 7);
     bench.script("exit now\ndelete /a").fails(1, "0 to 255");
     assert_eq!(bench.script("get /a\nexit").ok(), "#fff\n");
@@ -68,7 +74,9 @@ fn transaction_applies_all_commands_or_none() {
     for wrong in
         ["check -v 5 /a", "delete /missing", "sett /a x", "set /a", "deleteall /a", "create -p /x/y", "multi"]
     {
-        bench.script(&format!("{begun}{wrong}\nset /a later\ncommit")).fails(1, "Nothing was changed");
+        let script = format!("{begun}{wrong}\nset /a later\ncommit");
+        bench.keep_going(&script).fails(1, "Nothing was changed");
+        bench.script(&script).fails(1, "Stopped at line");
     }
     bench.script(begun).fails(1, "discarded without 'commit'");
     bench.run("commit").fails(1, "No transaction is open");
@@ -76,28 +84,6 @@ fn transaction_applies_all_commands_or_none() {
     let ran = bench.script(&format!("{begun}check -v 1 /a\ncommit\nget /a\nls /"));
     assert_eq!(ran.err, "Created /a/n-0000000000\n");
     assert_eq!(ran.ok(), "new\n[a, zookeeper]\n");
-}
-
-/// Danger: an upgrade breaks a script that passes extra arguments; or a value is silently cut at its first space.
-#[test]
-fn extra_arguments_are_ignored_with_a_warning() {
-    let bench = Bench::new();
-    for (line, query, expected) in [
-        ("create /x old world:anyone:cdrwa more", "get /x", "old\n"),
-        ("set /x new 7", "get /x", "new\n"),
-        ("set /x two words #1", "get /x", "two\n"),
-        ("setAcl /x world:anyone:r, ip:127.0.0.1:a", "getAcl /x", "'world,'anyone\n: r\n"),
-        ("addauth digest carol:pw more", "ls /x", "[]\n"),
-        ("deleteall /x /zookeeper", "ls /", "[zookeeper]\n"),
-    ] {
-        let ran = bench.run(line);
-        assert_eq!(ran.out, "");
-        ran.fails(0, "Warning: extra arguments are ignored");
-        assert_eq!(bench.run(query).ok(), expected);
-    }
-    bench.script("create /x\nset /x a b").fails(0, "use -v");
-    assert_eq!(bash(&bench, "zkCli set /x a b").err, "");
-    bench.run("check /x 7").fails(1, "Too many arguments");
 }
 
 #[test]
@@ -116,15 +102,15 @@ fn zk_cli_continues_without_an_unreadable_jaas_file() {
     assert!(ran.ok().ends_with("\n[zookeeper]\n"));
 }
 
-/// Danger: one Latin-1 byte ends a script that Apache's shell runs to its end.
+/// Danger: one Latin-1 byte ends a script that Apache's shell runs to its end; or it is stored as another character.
 #[test]
-fn input_that_is_not_utf_8_does_not_end_a_script() {
+fn input_that_is_not_utf_8_is_replaced_only_by_zk_cli() {
     let bench = Bench::new();
     bash(&bench, r"printf 'create /a caf\xe9\ncreate /b\n' | zkCli; zkCli set /b $'\xe9'").ok();
     assert_eq!(bench.script("get /a\nget /b").ok(), "caf\u{fffd}\n\u{fffd}\n");
-    let ran = bash(&bench, r"printf '# caf\xe9\ncreate /c caf\xe9\nls /\n' | cli");
+    let ran = bash(&bench, r"printf '# caf\xe9\ncreate /c caf\xe9\nls /\n' | cli --keep-going");
     assert_eq!(ran.err.matches("must be UTF-8").count(), 1, "{ran:?}");
-    assert_eq!(ran.ok(), "[a, b, zookeeper]\n");
+    assert_eq!((ran.code, ran.out.as_str()), (1, "[a, b, zookeeper]\n"));
 }
 
 /// Danger: the password for backups makes every shell the super user.
