@@ -75,8 +75,9 @@ fn binary_data_goes_in_and_out_as_in_zk_cli_3_9() {
 #[test]
 fn mistakes_and_failures_are_reported_and_the_session_goes_on() {
     let bench = Bench::new();
-    let ran = bench.script("\u{feff}create /m x\r\ndelete -v abc /m\nset -b /m !!!\nredo x\nget /m\n  \n");
-    assert_eq!((ran.code, ran.out.as_str(), ran.err.lines().count()), (0, "x\n", 4), "{ran:?}");
+    let ran =
+        bench.keep_going("\u{feff}create /m x\r\ndelete -v abc /m\nset -b /m !!!\nredo x\nget /m\n  \n");
+    assert_eq!((ran.code, ran.out.as_str(), ran.err.lines().count()), (1, "x\n", 4), "{ran:?}");
     bench.run("delete /m 7").fails(1, "version No is not valid : /m");
     bench
         .script("create /m/kept\nsetAcl /m world:anyone:ra\ndeleteall /m")
@@ -85,7 +86,7 @@ fn mistakes_and_failures_are_reported_and_the_session_goes_on() {
     bench.run("setquota -n 0 /m").fails(1, "greater than zero");
     bench.run("addauth nonsense x").fails(1, "AuthFailed");
     assert_eq!(
-        bench.script("close\nls /"),
+        bench.keep_going("close\nls /"),
         Ran { code: 1, out: "Not connected\n".into(), err: String::new() }
     );
     bench.run("getacl /m").fails(127, "Did you mean 'getAcl'?");

@@ -46,7 +46,8 @@ fn parents_are_refused_if_their_acl_is_hidden() {
         let command = format!("create -p {top}/a/b/c");
         let refusal = as_dave(&command).expect(1, &[&format!("would inherit the ACL of {top}")]).err;
         assert_eq!(as_carol(&bench, &format!("ls {top}")).out, "[]\n");
-        as_dave(refusal.rsplit_once("'zkfast cli': ").expect("a command").1).ok();
+        let advice = refusal.rsplit_once("'zkfast cli': ").and_then(|(_, rest)| rest.lines().next());
+        as_dave(advice.expect("a command")).ok();
         as_dave(&command).ok();
         as_dave(&format!("create -p {top}/leaf")).ok();
     }

@@ -16,7 +16,8 @@ fn a_session_survives_a_restart_with_its_identity_and_watches() {
     let (home, port, settings) =
         (support::directory(), free_port(), Settings { tick_ms: 2000, ..Settings::default() });
     let servers = format!("127.0.0.1:{},127.0.0.1:{port}", free_port());
-    let mut shell = Piped::with_stderr(&mut cli(&["-server", &servers, "-waitforconnection"]));
+    let mut shell =
+        Piped::with_stderr(&mut cli(&["-server", &servers, "-waitforconnection", "--keep-going"]));
     let server = Server::start_at(Kind::Zkfast, home.path(), port, &settings);
     shell.send(
         "addauth digest a:b\ncreate -e /mine secret auth::cdrwa\ncreate /w\naddWatch /w\nstat -w /later",
@@ -33,7 +34,7 @@ fn a_session_survives_a_restart_with_its_identity_and_watches() {
         shell.expect(&format!("type:NodeCreated path:{path} "));
     }
     shell.send("quit");
-    assert_eq!(shell.exit_code(), Some(0));
+    assert_eq!(shell.exit_code(), Some(1), "the stat has failed");
     assert_eq!(server.client(5000).exists("/mine", false), Err(-101), "quit ends the session");
 }
 
@@ -41,7 +42,7 @@ fn a_session_survives_a_restart_with_its_identity_and_watches() {
 #[test]
 fn an_idle_session_lives_and_a_stopped_one_expires() {
     let bench = Bench::new();
-    let mut shell = Piped::with_stderr(&mut bench.command(&["-timeout", "2000"]));
+    let mut shell = Piped::with_stderr(&mut bench.command(&["-timeout", "2000", "--keep-going"]));
     shell.send("create -e /idle");
     shell.expect("Created /idle");
     // The clock of this test: a single command leaves its ephemeral node to expire, as zkCli does.
@@ -97,6 +98,6 @@ fn a_failure_to_connect_names_its_cause() {
     ls(&address).fails(1, "no reply within 1.0 s");
 
     let bench = Bench::new();
-    let ran = bench.script(&format!("create /huge {}\nls /", "x".repeat(2 << 20)));
+    let ran = bench.keep_going(&format!("create /huge {}\nls /", "x".repeat(2 << 20)));
     assert!(ran.err.contains("jute.maxbuffer") && ran.out.ends_with("[zookeeper]\n"), "{ran:?}");
 }

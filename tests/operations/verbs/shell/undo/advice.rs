@@ -66,7 +66,7 @@ fn shell_names_the_zkfast_command_that_was_typed_in_it() {
         ("help undo", "undo", 127),
         ("status", "status", 127),
         ("backup file", "backup", 127),
-        ("history /a", "history", 0),
+        ("history /a", "history", 1),
         ("history /a --since 1h", "history", 1),
     ] {
         let ran = bench.script(line).expect(code, &[&format!("Use 'zkfast {verb}' outside this shell")]);
