@@ -6,6 +6,7 @@ import java.util.concurrent.TimeUnit;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.locks.InterProcessLock;
+import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.locks.InterProcessReadWriteLock;
 import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreMutex;
 import org.apache.curator.retry.RetryNTimes;
@@ -17,6 +18,7 @@ public class CuratorHolder {
                 CuratorFrameworkFactory.newClient(arguments[0], new RetryNTimes(20, 200))) {
             client.start();
             Map<String, InterProcessLock> locks = new HashMap<>();
+            locks.put("mutex", new InterProcessMutex(client, "/locks/job"));
             locks.put("write", new InterProcessReadWriteLock(client, "/locks/job").writeLock());
             locks.put("read", new InterProcessReadWriteLock(client, "/locks/job").readLock());
             locks.put("semaphore", new InterProcessSemaphoreMutex(client, "/locks/job"));

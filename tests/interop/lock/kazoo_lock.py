@@ -1,14 +1,13 @@
-"""Tries kazoo's lock as docs/locks.md sets it up, then waits for it, and holds it until stdin ends."""
+"""Waits for a kazoo lock, and holds it until stdin ends. Arguments: the server, the recipe, extra patterns."""
 
 import sys
 
 from kazoo.client import KazooClient
 
-client = KazooClient(sys.argv[1], timeout=60)
+server, recipe, *patterns = sys.argv[1:]
+client = KazooClient(server, timeout=60)
 client.start()
-lock = client.Lock("/locks/job", extra_lock_patterns=["-lock-"])
-print("tried", lock.acquire(blocking=False), flush=True)
-with lock:
+with getattr(client, recipe)("/locks/job", extra_lock_patterns=patterns):
     print("held", flush=True)
     sys.stdin.read()
 client.stop()

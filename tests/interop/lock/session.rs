@@ -5,7 +5,6 @@ use std::{
     fs,
     io::{self, Read, Write},
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},
-    process::Command,
     sync::mpsc::{self, RecvTimeoutError},
     thread,
     time::Duration,
@@ -132,27 +131,6 @@ fn command_outlasts_the_death_of_the_leader() {
     assert_eq!(holder.lines.recv_timeout(Duration::from_secs(18)), Err(RecvTimeoutError::Timeout));
     holder.send("");
     assert_eq!(holder.exit_code(), Some(0));
-}
-
-#[test]
-#[ignore = "needs kazoo"]
-fn kazoo_and_the_command_exclude_each_other() {
-    let server = server();
-    let mut holder = Piped::start(&mut lock(server.address, &[], HOLD));
-    holder.expect("held");
-    let mut command = Command::new(script::python());
-    command.arg(script::test_file("interop/lock/kazoo_lock.py")).arg(server.address.to_string());
-    let mut kazoo = Piped::start(&mut command);
-    assert_eq!(value(&kazoo, "tried"), "False");
-    holder.send("");
-    kazoo.expect("held");
-    // A predecessor that cannot be watched counts too.
-    shell(&server, &format!("setAcl {} world:anyone:a", await_queue(&server, 1)[0]));
-    script::run(&mut lock(server.address, &["-w", "0"], "true")).expect(124, &[]);
-    let waiter = Piped::start(&mut lock(server.address, &[], HOLD));
-    await_queue(&server, 2);
-    assert_eq!(kazoo.exit_code(), Some(0));
-    waiter.expect("held");
 }
 
 #[test]

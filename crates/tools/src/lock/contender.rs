@@ -16,6 +16,7 @@ use crate::{
     inherited_acl::{self, InheritError},
 };
 use std::{
+    io::{self, IsTerminal},
     sync::mpsc::{Receiver, Sender, TryRecvError},
     time::{Duration, Instant},
 };
@@ -37,7 +38,7 @@ pub(super) struct LockRequest {
     digest: Option<String>,
     timeout: Option<Duration>,
     session_timeout: Duration,
-    /// The data of the znode, for operators.
+    /// The data of the znodes, for operators.
     owner: String,
 }
 
@@ -60,8 +61,9 @@ impl LockRequest {
 
 #[derive(Clone)]
 pub(super) struct HeldLock {
-    pub(super) node: String,
-    /// The znode's czxid. Its sequence number would restart when the parent is deleted.
+    /// The paths of the session's znodes, in the order of the queue.
+    pub(super) nodes: [String; 2],
+    /// The czxid of both znodes. A sequence number would restart when the parent is deleted.
     pub(super) token: Zxid,
     pub(super) deadline: SessionDeadline,
 }
@@ -130,6 +132,8 @@ impl<'a> LockContender<'a> {
         // Limit the retries until the first connection. A mistyped address must not block a script forever.
         let mut retry_limit = self.request.timeout.unwrap_or(self.request.session_timeout);
         let mut has_warned = false;
+        // A line and no spinner, which would overwrite the prompt for as long as a background job waits.
+        let mut must_announce_wait = io::stderr().is_terminal();
         while !self.link.is_released() {
             let outcome = self.try_acquire();
             if self.handshake_at.is_some() {
@@ -137,7 +141,12 @@ impl<'a> LockContender<'a> {
             }
             let waited = began.elapsed();
             match outcome {
-                Ok(LockNews::Busy) if waited < timeout => self.await_event(timeout - waited),
+                Ok(LockNews::Busy) if waited < timeout => {
+                    if std::mem::take(&mut must_announce_wait) {
+                        report(format!("another client holds the lock {}. Waiting.", self.request.path));
+                    }
+                    self.await_event(timeout - waited);
+                }
                 Ok(LockNews::Held(lock)) if !lock.deadline.leaves_time_to_start() => {
                     if waited >= timeout {
                         let cause = "the servers reply too slowly. Raise --session-timeout";
@@ -193,35 +202,42 @@ impl<'a> LockContender<'a> {
                 }
                 outcome => outcome?.0,
             };
-            let prefix = queue::prefix(self.client.granted().session);
-            match queue::position(&children, &prefix) {
+            let prefixes = queue::prefixes(self.client.granted().session);
+            match queue::position(&children, &prefixes) {
                 QueuePosition::Absent => {
-                    let node = path::child(parent, &prefix);
+                    let nodes = prefixes.map(|prefix| path::child(parent, &prefix));
                     let owner = Some(self.request.owner.as_bytes());
-                    // The next contender needs READ to watch the znode, whichever identity it has.
-                    match self.client.create(&node, owner, &[Acl::READ_ONLY], CreateMode::EphemeralSequential)
-                    {
+                    // The next contender needs READ to watch a znode, whichever identity it has.
+                    let creates = nodes.iter().fold(MultiWrite::new(), |multi, node| {
+                        multi.create(node, owner, &[Acl::READ_ONLY], CreateMode::EphemeralSequential)
+                    });
+                    match self.client.multi(creates).map_err(ClientError::from) {
                         // The parent's path is valid, so only the sequence number can be the cause.
                         Err(ClientError::Refused(ErrorCode::BAD_ARGUMENTS)) => return Ok(counter_overflow()),
                         created => _ = created?,
                     }
+                }
+                QueuePosition::Incomplete => {
+                    // The remaining znode would block the queue, and deleting it would need DELETE permission.
+                    self.client.call(Request::CloseSession)?;
+                    *self = Self::new(self.request, self.link);
                 }
                 QueuePosition::Behind(name) => {
                     if self.watch_contender(parent, name)? {
                         return Ok(LockNews::Busy);
                     }
                 }
-                QueuePosition::First(name) => {
+                QueuePosition::First(names) => {
                     if let Some((folder, rival)) = self.find_rival(&children)? {
                         if self.watch_contender(&folder, &rival)? {
                             return Ok(LockNews::Busy);
                         }
                         continue;
                     }
-                    let node = path::child(parent, name);
-                    let token = self.client.get(&node, true)?.1.czxid;
-                    let deadline = self.confirm(&node)?;
-                    return Ok(LockNews::Held(HeldLock { node, token, deadline }));
+                    let nodes = names.map(|name| path::child(parent, name));
+                    let token = self.watch_own(&nodes)?;
+                    let deadline = self.confirm(&nodes)?;
+                    return Ok(LockNews::Held(HeldLock { nodes, token, deadline }));
                 }
                 QueuePosition::Unordered => return Ok(counter_overflow()),
             }
@@ -281,7 +297,9 @@ impl<'a> LockContender<'a> {
                     self.link.send(LockNews::Held(HeldLock { deadline, ..lock.clone() }));
                     self.await_event(Duration::MAX);
                 }
-                Err(ClientError::Refused(ErrorCode::NO_NODE)) => break format!("{} was deleted", lock.node),
+                Err(ClientError::Refused(ErrorCode::NO_NODE)) => {
+                    break format!("{} was deleted", lock.nodes.join(" or "));
+                }
                 Err(error) if self.client.state().has_ended() => break error.to_string(),
                 Err(_) => self.pause(),
             }
@@ -289,17 +307,23 @@ impl<'a> LockContender<'a> {
                 return;
             }
             outcome = self.connect().and_then(|()| {
-                // A local read detects a deletion without waiting for a commit, and renews the watch.
-                self.client.get(&lock.node, true)?;
-                self.confirm(&lock.node)
+                // A local read detects a deletion without waiting for a commit, and renews the watches.
+                self.watch_own(&lock.nodes)?;
+                self.confirm(&lock.nodes)
             });
         };
         self.link.send(LockNews::Failed(cause));
     }
 
+    /// Watches the session's znodes, and returns their czxid.
+    fn watch_own(&mut self, [first, second]: &[String; 2]) -> Result<Zxid, ClientError> {
+        self.client.get(second, true)?;
+        Ok(self.client.get(first, true)?.1.czxid)
+    }
+
     /// Confirms the lock by committing a multi that changes nothing and fires no watch.
-    fn confirm(&mut self, node: &str) -> Result<SessionDeadline, ClientError> {
-        self.round(|client| Ok(client.multi(MultiWrite::new().check(node, -1))?))?;
+    fn confirm(&mut self, [first, second]: &[String; 2]) -> Result<SessionDeadline, ClientError> {
+        self.round(|client| Ok(client.multi(MultiWrite::new().check(first, -1).check(second, -1))?))?;
         Ok(self.touches.record_commit())
     }
 

@@ -94,7 +94,7 @@ impl CommandGuard<'_> {
         command.args(["lock", &self.arguments.path, &format!("--command-of={}", process::id()), "--"]);
         command.args(&self.arguments.command);
         command.env("ZKFAST_LOCK_TOKEN", lock.token.0.to_string());
-        command.env("ZKFAST_LOCK_NODE", &lock.node);
+        command.env("ZKFAST_LOCK_NODE", &lock.nodes[0]);
         let command = Pid::from_child(&command.spawn()?);
         self.descendants.set_command(command, DaemonRule::new(marker, command));
         // Leave the job, so that neither Ctrl-Z nor a SIGKILL of the job reaches the guard. This fails only

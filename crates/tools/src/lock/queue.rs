@@ -1,4 +1,10 @@
-//! The children of a lock's znode as a queue, in the format of Curator's `InterProcessMutex`.
+//! The children of a lock's znode as a queue.
+//!
+//! Curator's `InterProcessMutex` orders znodes by the text after `lock-`. kazoo sees only names that end with
+//! `__lock__` and a number, and go-zookeeper fails on a name that has both. So a session queues with two
+//! znodes. One transaction creates them, and they end together with the session. No other contender can get
+//! between them, so a client that sees either or both finds us at the same place in the queue. With two
+//! creates, a client in between could wait for our first znode while we wait for that client.
 
 use zkfast_client::SessionId;
 
@@ -19,18 +25,22 @@ const SEQUENCE_DIGITS: usize = 10;
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum QueuePosition<'a> {
     Absent,
-    /// The name of the session's own znode.
-    First(&'a str),
+    /// Somebody has deleted one of the session's znodes, so some recipes may have overtaken it.
+    Incomplete,
+    /// The names of the session's own znodes.
+    First([&'a str; 2]),
     /// The name of its predecessor.
     Behind(&'a str),
     /// The parent's counter has overflowed, so the numbers give no order.
     Unordered,
 }
 
-/// The start of the names of a session's znodes. It identifies a znode after the reply to its create was
-/// lost.
-pub(super) fn prefix(session: SessionId) -> String {
-    format!("zkfast-{session}-lock-")
+/// The starts of the names of a session's znodes, in their order. They identify the znodes after the reply to
+/// their creation was lost.
+pub(super) fn prefixes(session: SessionId) -> [String; 2] {
+    // Curator sorts the second name, which lacks "lock-", after all numbers. So does `zoo_lock`, which compares
+    // the text after the last hyphen.
+    ["lock-", "__lock__"].map(|marker| format!("zkfast-{session}-{marker}"))
 }
 
 fn number(digits: &str) -> Option<i32> {
@@ -57,18 +67,22 @@ pub(super) fn is_of_semaphore(name: &str) -> bool {
     name.starts_with("_c_") && number_after(&["lock-", "lease-"], name).is_some()
 }
 
-/// If a repeated create has left two znodes, the older one counts. Both end with the session.
-pub(super) fn position<'a>(children: &'a [String], prefix: &str) -> QueuePosition<'a> {
+/// If a repeated transaction has left two pairs of znodes, the older one counts. Both end with the session.
+pub(super) fn position<'a>(children: &'a [String], prefixes: &[String; 2]) -> QueuePosition<'a> {
     let queue = children.iter().filter_map(|name| Some((sequence(name)?, name.as_str())));
-    let Some(own) = queue.clone().filter(|(_, name)| name.starts_with(prefix)).min() else {
-        return QueuePosition::Absent;
-    };
-    if !(0..i32::MAX).contains(&own.0) {
+    let mut own = queue.clone().filter(|(_, name)| prefixes.iter().any(|prefix| name.starts_with(prefix)));
+    let Some(first) = own.clone().min() else { return QueuePosition::Absent };
+    if own.any(|(number, _)| !(0..i32::MAX).contains(&number)) {
         return QueuePosition::Unordered;
     }
-    match queue.filter(|other| *other < own).max() {
+    let second = queue.clone().filter(|other| *other > first).min();
+    let pair = second.map(|second| [first.1, second.1]);
+    let is_complete =
+        |pair: &[&str; 2]| pair.iter().zip(prefixes).all(|(name, start)| name.starts_with(start));
+    let Some(pair) = pair.filter(is_complete) else { return QueuePosition::Incomplete };
+    match queue.filter(|other| *other < first).max() {
         Some((_, name)) => QueuePosition::Behind(name),
-        None => QueuePosition::First(own.1),
+        None => QueuePosition::First(pair),
     }
 }
 
@@ -76,22 +90,38 @@ pub(super) fn position<'a>(children: &'a [String], prefix: &str) -> QueuePositio
 mod tests {
     use super::{QueuePosition::*, *};
 
+    fn check(children: &str, expected: &QueuePosition<'_>) {
+        let names: Vec<_> = children.split(' ').map(str::to_owned).collect();
+        let prefixes = ["me-lock-", "me-__lock__"].map(str::to_owned);
+        assert_eq!(position(&names, &prefixes), *expected, "{children}");
+    }
+
     #[test]
     fn contenders_are_ordered_by_number_alone() {
-        for (children, expected) in [
-            ("a-lock-0000000001", Absent),
-            ("a-lock-0000000003 me-lock-0000000002 block-1 n0000000001", First("me-lock-0000000002")),
-            ("me-lock-0000000003 a-lock-0000000002 me-lock-0000000001", First("me-lock-0000000001")),
-            ("z-lock-0000000001 y__rlock__0000000002 me-lock-0000000003", Behind("y__rlock__0000000002")),
-            ("x-72057594037927936-0000000001 me-lock-0000000002", Behind("x-72057594037927936-0000000001")),
-            ("x-01000000000000ab-0000000003 me-lock-0000000002", First("me-lock-0000000002")),
-            ("write-0000000001 read-0000000002 me-lock-0000000003", Behind("read-0000000002")),
-            ("a-lock-2147483646 me-lock--2147483648", Unordered),
-            ("z-lock-2147483647 me-lock-2147483647", Unordered),
+        let own = ["me-lock-0000000003", "me-__lock__0000000004"];
+        for (others, expected) in [
+            ("a-lock-0000000005 block-1 n0000000001", First(own)),
+            ("me-lock-0000000006 a-lock-0000000005 me-__lock__0000000007", First(own)),
+            ("z-lock-0000000001 y__rlock__0000000002", Behind("y__rlock__0000000002")),
+            ("z-lock-0000000001 z-__lock__0000000002", Behind("z-__lock__0000000002")),
+            ("x-72057594037927936-0000000001", Behind("x-72057594037927936-0000000001")),
+            ("x-01000000000000ab-0000000005", First(own)),
+            ("write-0000000001 read-0000000002", Behind("read-0000000002")),
         ] {
-            let names: Vec<_> = children.split(' ').map(str::to_owned).collect();
-            assert_eq!(position(&names, "me-lock-"), expected, "{children}");
+            check(&format!("{others} {}", own.join(" ")), &expected);
         }
+    }
+
+    /// Danger: the command runs although some recipe does not see it in the queue.
+    #[test]
+    fn place_needs_both_znodes_with_valid_numbers() {
+        check("a-lock-0000000001", &Absent);
+        check("me-lock-0000000001", &Incomplete);
+        check("me-__lock__0000000002 a-lock-0000000003", &Incomplete);
+        check("me-lock-0000000001 a__lock__0000000003 me-lock-0000000004 me-__lock__0000000005", &Incomplete);
+        check("a-lock-2147483646 me-lock--2147483648 me-__lock__-2147483647", &Unordered);
+        check("me-lock-2147483646 me-__lock__2147483647", &Unordered);
+        check("z-lock-2147483647 me-lock-2147483647 me-__lock__2147483647", &Unordered);
     }
 
     /// Danger: if we waited for a contender that queues behind us, both would wait forever.
