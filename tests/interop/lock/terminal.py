@@ -55,6 +55,8 @@ question = enter('"$ZKFAST" lock /tty -- sh -c "$READER" | cat\n', "asking")
 enter("\x1a", "Stopped", "prompt>")
 await_stop(re.findall(r"(\d+) is asking", question)[0])
 enter('"$ZKFAST" lock /tty -w 0 -- true; echo "code $?"\n', "code 124", "prompt>")
+enter('"$ZKFAST" lock /tty -- true\n', "holds the lock /tty. Waiting.")
+enter("\x03", "prompt>")
 enter("fg\n", "READER")
 enter("hello\n", "got hello", "prompt>")
 
