@@ -1,5 +1,6 @@
 //! Changing the members as operators and their tools do it: `zkfast members`, the files, the client port, Pravega's operator.
 
+mod curator;
 mod fleet;
 mod recover;
 mod restore;

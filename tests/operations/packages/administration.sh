@@ -7,7 +7,7 @@ set -euxo pipefail
 . "${0%/*}/pod-network.sh"
 
 members() { zkfast members "$@" --server zkfast-0:2181; }
-line() { echo "$1=zkfast-$(($1 - 1)).$service:2888:3888:observer;2181"; }
+line() { echo "$1=zkfast-$(($1 - 1)).$service:2888:3888:observer"; }
 job() { (cd backups && KEEP=2 sh -ec "$backup"); }
 
 digest=$(printf %s super:secret | openssl dgst -sha1 -binary | base64)

@@ -19,7 +19,7 @@ pub(crate) enum MembersCommand {
     },
     /// Add servers, or change their ports or roles. A new server that does not run yet becomes an observer.
     Add {
-        /// A server line in quotes, such as '4=zoo4:2888:3888;2181'. It may name a role: :observer or :participant.
+        /// A server line, such as 4=zoo4:2888:3888. It may name a role: :observer or :participant. If the other lines end with a client port, add ;PORT and quote the line.
         #[arg(value_name = "LINE", required = true, value_parser = server_line)]
         lines: Vec<ServerLine>,
         #[command(flatten)]
@@ -111,6 +111,15 @@ pub(crate) struct ServerLine {
     pub(super) value: String,
     /// Without a role, the command chooses one.
     pub(super) names_role: bool,
+}
+
+impl ServerLine {
+    /// The argument for the same server, without its plain client port.
+    pub(super) fn without_plain_port(&self) -> String {
+        let peers = self.value.split(';').next().unwrap_or_default();
+        let secure = split_secure_port(&self.value).1.map(|port| format!(";;{port}"));
+        format!("{}={peers}{}", self.member.id, secure.unwrap_or_default())
+    }
 }
 
 pub(super) fn server_line(text: &str) -> Result<ServerLine, String> {

@@ -2,17 +2,20 @@
 //! and waits until the servers have their new roles.
 
 use super::{
-    arguments::ChangeOptions,
+    arguments::{ChangeOptions, server_line},
     plan::{self, MemberRequest},
+    progress::spinner,
     session::{EnsembleSession, POLL_INTERVAL},
 };
 use crate::{
     error::ToolError,
+    files::output::Printer,
     status::cluster_status::indented_lines,
     text::{json::compact, table::print},
 };
 use serde::Serialize;
 use std::{
+    env,
     io::{self, Write},
     thread,
     time::{Duration, Instant},
@@ -20,7 +23,7 @@ use std::{
 use zkfast_config::version;
 use zkfast_host::{
     status::cluster::{Cluster, MemberStatus, State},
-    text::printable,
+    text::{printable, shell_word},
 };
 use zkfast_wire::{Ensemble, ErrorCode, ServerId};
 
@@ -45,13 +48,35 @@ fn nothing_changed(reason: &str) -> ToolError {
     ToolError::Failed(format!("{reason}. Nothing was changed"))
 }
 
-/// Prints progress. With JSON, standard output has the result alone.
-fn report(options: &ChangeOptions, text: &str) {
-    if options.format.is_json() {
-        let _ = io::stderr().write_all(text.as_bytes());
-    } else {
-        print(text);
+/// Refuses a change after which only some lines have a client port, unless that was so before.
+fn check_client_ports(before: &Ensemble, after: &Ensemble) -> Result<(), ToolError> {
+    if let Some(id) = plan::lacks_client_port(before, after) {
+        return Err(nothing_changed(&format!(
+            "the line of server {id} has no client port. Add ;PORT, and put the line in quotes, or the shell cuts it off \
+             there. --force takes it as it is"
+        )));
     }
+    let (None, Some(servers)) = (plan::servers_of_mixed_lines(before), plan::servers_of_mixed_lines(after))
+    else {
+        return Ok(());
+    };
+    let refusal = format!(
+        "only some server lines would have a plain client port, so Curator clients would use only {servers}. \
+         To change the ports of all lines, name all members in one command. --force accepts mixed lines, and \
+         skips the other checks too"
+    );
+    if before.members.iter().any(|member| member.client.is_some()) {
+        return Err(nothing_changed(&refusal));
+    }
+    let words = env::args_os().skip(1).map(|word| {
+        let word = word.to_string_lossy();
+        shell_word(&server_line(&word).map_or_else(|_| word.to_string(), |line| line.without_plain_port()))
+    });
+    Err(ToolError::Failed(format!(
+        "{refusal}. To leave the port to clientPort in zoo.cfg, as the other servers do, run: zkfast {}\n\
+         Nothing was changed",
+        words.collect::<Vec<_>>().join(" ")
+    )))
 }
 
 #[derive(Serialize)]
@@ -85,16 +110,17 @@ fn carry_out(
     request: MemberRequest<'_>,
     options: &ChangeOptions,
 ) -> Result<(&'static str, Ensemble), ToolError> {
+    let progress = spinner("Checking the members");
     let (session, before) =
         EnsembleSession::open(&options.access, options.access.connection.admin_digest()?)?;
     let wanted = request.applied_to(&before).map_err(|reason| nothing_changed(&reason))?;
-    let mut change = MemberChange { before: session.probe(&before), session, options };
+    let mut change = MemberChange { before: session.probe(&before), session, options, progress };
     let after = change.decide(request, wanted)?;
     if plan::has_same_members(&before, &after.ensemble) {
-        report(options, &format!("Nothing to change. The members are\n{}", indented_lines(&before)));
+        change.report(&format!("Nothing to change. The members are\n{}", indented_lines(&before)));
         return Ok(("unchanged", before));
     }
-    report(options, &plan::describe(&change.before, &after));
+    change.report(&plan::describe(&change.before, &after));
     // The ensemble has a quorum now. If the probes cannot confirm that, leave the check to the leader.
     if !options.force && plan::may_have_quorum(&change.before) && !plan::may_have_quorum(&after) {
         return Err(nothing_changed(
@@ -111,15 +137,16 @@ fn carry_out(
         )));
     }
     if options.dry_run {
-        report(options, "Dry run: nothing was changed.\n");
+        change.report("Dry run: nothing was changed.\n");
         return Ok(("planned", after.ensemble));
     }
+    change.progress.stage("Changing the members", None);
     let deadline = change.deadline();
     let committed = change.commit(&after, deadline)?;
-    report(options, &format!("Committed configuration {:x}.\n", committed.version));
-    report(options, &change.next_steps(&after));
+    change.report(&format!("Committed configuration {:x}.\n", committed.version));
+    change.report(&change.next_steps(&after));
     change.await_roles(&after, deadline)?;
-    report(options, "Done.\n");
+    change.report("Done.\n");
     Ok(("committed", committed))
 }
 
@@ -127,9 +154,21 @@ struct MemberChange<'a> {
     session: EnsembleSession,
     options: &'a ChangeOptions,
     before: Cluster,
+    progress: Printer,
 }
 
 impl MemberChange<'_> {
+    /// Prints a step. With JSON, standard output has the result alone.
+    fn report(&self, text: &str) {
+        self.progress.bar.suspend(|| {
+            if self.options.format.is_json() {
+                let _ = io::stderr().write_all(text.as_bytes());
+            } else {
+                print(text);
+            }
+        });
+    }
+
     fn deadline(&self) -> Instant {
         Instant::now() + Duration::from_secs(self.options.timeout.into())
     }
@@ -153,12 +192,7 @@ impl MemberChange<'_> {
             return Ok(after);
         }
         let before = &self.before.ensemble;
-        if let Some(id) = plan::lacks_client_port(before, &wanted) {
-            return Err(nothing_changed(&format!(
-                "the line of server {id} has no client port. Add ;PORT, and put the line in quotes, or the shell cuts it off \
-                 there. --force takes it as it is"
-            )));
-        }
+        check_client_ports(before, &wanted)?;
         let moved = wanted.members.iter().filter(|new| plan::old_line_on_same_host(before, new).is_none());
         if let Some(id) = moved.map(|new| new.id).find(|id| self.before.serves(*id) && !after.serves(*id)) {
             return Err(nothing_changed(&format!(
@@ -213,7 +247,7 @@ impl MemberChange<'_> {
                 )));
             }
             if !std::mem::replace(&mut has_reported, true) {
-                report(self.options, &format!("Waiting for server {id}: {reason}.\n"));
+                self.report(&format!("Waiting for server {id}: {reason}.\n"));
             }
         }
     }
@@ -256,9 +290,7 @@ impl MemberChange<'_> {
         promoted: &[ServerId],
         deadline: Instant,
     ) -> Result<Ensemble, ToolError> {
-        report(
-            self.options,
-            "The new quorum needs a server that only observes. It is removed, so that it follows, and then added as a voter.\n",
+        self.report("The new quorum needs a server that only observes. It is removed, so that it follows, and then added as a voter.\n",
         );
         let mut without = before.clone();
         without.retain(|id| !promoted.contains(&id));

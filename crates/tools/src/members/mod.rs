@@ -7,6 +7,7 @@ mod accept_loss;
 pub(crate) mod arguments;
 mod change;
 mod plan;
+mod progress;
 mod recover;
 mod session;
 
@@ -36,11 +37,13 @@ pub(crate) fn run(command: &MembersCommand) -> Result<ExitCode, StartError> {
 }
 
 fn list(access: &ClientAccess, json: bool) -> Result<ExitCode, ToolError> {
+    let progress = progress::spinner("Checking the members");
     let (session, ensemble) = EnsembleSession::open(access, access.connection.admin_digest()?)?;
+    let (cluster, obstacles) = session.survey(&ensemble);
+    drop(progress);
     if !json {
         print(&format!("{}\n", cluster_status::configuration_text(&ensemble)));
     }
-    let (cluster, obstacles) = session.survey(&ensemble);
     Ok(cluster_status::print(&cluster, json, &obstacles))
 }
 

@@ -174,6 +174,14 @@ pub(super) fn lacks_client_port(before: &Ensemble, after: &Ensemble) -> Option<S
     changed(before, after).find(|new| !new.has_client_port() && had(new.id)).map(|new| new.id)
 }
 
+/// The servers whose lines have a plain client port, if other lines have none. Curator's `EnsembleTracker`
+/// replaces a client's connect string with these servers, and so the client no longer uses the others.
+pub(super) fn servers_of_mixed_lines(ensemble: &Ensemble) -> Option<String> {
+    let with_port = ensemble.members.iter().filter(|member| member.client.is_some());
+    let names: Vec<_> = with_port.map(|member| format!("server {}", member.id)).collect();
+    (1..ensemble.members.len()).contains(&names.len()).then(|| names.join(" and "))
+}
+
 /// Why `member` should not vote yet; `None` if it follows or observes, and has applied `zxid`.
 pub(super) fn not_caught_up(member: &MemberStatus, zxid: u64) -> Option<String> {
     match &member.state {
@@ -237,6 +245,9 @@ pub(super) fn describe(before: &Cluster, after: &Cluster) -> String {
                 member.id
             );
         }
+    }
+    if let Some(servers) = servers_of_mixed_lines(new) {
+        text += &format!("Not all lines have a client port, so Curator clients use only {servers}.\n");
     }
     if let Some(leader) = before.leader().map(|leader| leader.target.id)
         && new.voters().all(|voter| voter.id != leader)
