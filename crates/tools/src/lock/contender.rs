@@ -218,7 +218,7 @@ impl<'a> LockContender<'a> {
                     }
                 }
                 QueuePosition::Incomplete => {
-                    // The remaining znode would block the queue, and deleting it would need DELETE permission.
+                    // The remaining znode blocks the queue, and deleting it would need DELETE permission.
                     self.client.call(Request::CloseSession)?;
                     *self = Self::new(self.request, self.link);
                 }

@@ -38,8 +38,8 @@ pub(super) enum QueuePosition<'a> {
 /// The starts of the names of a session's znodes, in their order. They identify the znodes after the reply to
 /// their creation was lost.
 pub(super) fn prefixes(session: SessionId) -> [String; 2] {
-    // Curator sorts the second name, which lacks "lock-", after all numbers. So does `zoo_lock`, which compares
-    // the text after the last hyphen.
+    // Curator sorts the second name, which lacks "lock-", after all numbers. So does `zoo_lock`, which
+    // compares the text after the last hyphen.
     ["lock-", "__lock__"].map(|marker| format!("zkfast-{session}-{marker}"))
 }
 

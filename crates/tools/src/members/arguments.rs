@@ -19,7 +19,8 @@ pub(crate) enum MembersCommand {
     },
     /// Add servers, or change their ports or roles. A new server that does not run yet becomes an observer.
     Add {
-        /// A server line, such as 4=zoo4:2888:3888. It may name a role: :observer or :participant. If the other lines end with a client port, add ;PORT and quote the line.
+        /// A server line, such as 4=zoo4:2888:3888. It may name a role: :observer or :participant.
+        /// If the other lines end with a client port, add ;PORT and quote the line.
         #[arg(value_name = "LINE", required = true, value_parser = server_line)]
         lines: Vec<ServerLine>,
         #[command(flatten)]
