@@ -19,7 +19,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     time::{Duration, Instant},
 };
-use zkfast_config::{ensemble::HostPort, limits};
+use zkfast_config::{ensemble::HostPort, limits, zoo_cfg::is_wildcard};
 use zkfast_tls::quorum::security::CallOptions;
 
 /// The delay before the next address is tried while one does not respond (RFC 8305, "Connection Attempt
@@ -301,8 +301,7 @@ pub(super) fn parse_address(text: &str) -> Option<HostPort> {
     let (host, port) = text.rsplit_once(':')?;
     let host = host.strip_prefix('[').map_or(Some(host), |host| host.strip_suffix(']'))?;
     let port = port.parse().ok()?;
-    let wildcard = host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
-    (!wildcard && !host.is_empty() && port != 0).then(|| HostPort { host: host.to_owned(), port })
+    (!is_wildcard(host) && !host.is_empty() && port != 0).then(|| HostPort { host: host.to_owned(), port })
 }
 
 #[cfg(test)]
@@ -319,7 +318,17 @@ mod tests {
         check("zoo1:3888", Some(("zoo1", 3888)));
         check("[fe80::1]:3888", Some(("fe80::1", 3888)));
         check("10.0.0.1:1", Some(("10.0.0.1", 1)));
-        for nothing in ["0.0.0.0:3888", "[::]:3888", ":3888", "zoo1", "zoo1:x", "[::1:3888", "zoo1:0", ""] {
+        for nothing in [
+            "0.0.0.0:3888",
+            "[::]:3888",
+            "[::ffff:0.0.0.0]:3888",
+            ":3888",
+            "zoo1",
+            "zoo1:x",
+            "[::1:3888",
+            "zoo1:0",
+            "",
+        ] {
             check(nothing, None);
         }
     }

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 use zkfast_client::AddressPreference;
-use zkfast_config::{ensemble::HostPort, limits};
+use zkfast_config::{ensemble::HostPort, limits, zoo_cfg::ip_literal};
 
 /// A host name resolver.
 pub trait Names: Send + Sync {
@@ -59,7 +59,7 @@ impl Lookups {
 
     /// Starts a lookup. Returns `Some` if the result is immediate: the host is an IP address, or the lookup cannot be started.
     pub(super) fn resolve(&mut self, host: &str) -> Option<LookupResult> {
-        if let Ok(address) = host.parse() {
+        if let Some(address) = ip_literal(host) {
             return Some(Ok(vec![address]));
         }
         if self.running.contains(host) {
@@ -82,7 +82,7 @@ impl Lookups {
 
     /// A blocking lookup, for server startup.
     pub(super) fn resolve_and_wait(&self, host: &str, limit: Duration) -> LookupResult {
-        if let Ok(address) = host.parse() {
+        if let Some(address) = ip_literal(host) {
             return Ok(vec![address]);
         }
         let (sender, receiver) = mpsc::channel();

@@ -58,3 +58,44 @@ fn members_meet_at_addresses_with_a_zone() {
         await 1.cfg",
     );
 }
+
+/// Danger: a health check reports a serving server as down, because it cannot read the address that the
+/// server has bound.
+#[test]
+#[ignore = "needs iproute2, namespaces, root"]
+fn status_reaches_each_spelling_of_the_client_address() {
+    in_own_network(
+        "ln -s \"$0\" zkServer.sh
+        reach() {
+            printf '%s\n' dataDir=data clientPort=2181 \"clientPortAddress=$1\" > zoo.cfg
+            zkfast start --cores 1 ./zoo.cfg
+            ./zkServer.sh status ./zoo.cfg
+            zkfast status --cluster ./zoo.cfg
+            zkfast stop ./zoo.cfg
+        }
+        for address in '[::]' '[::1]' '[::ffff:127.0.0.1]' ::ffff:0.0.0.0; do reach \"$address\"; done
+        JVMFLAGS=-Djava.net.preferIPv4Stack=true reach ::",
+    );
+}
+
+/// Danger: a member cannot bind an IPv4-mapped address, which Java reads as the IPv4 address. Or
+/// `status` follows `clientPort` to localhost, where server 2 does not listen.
+#[test]
+#[ignore = "needs iproute2, namespaces, root"]
+fn members_meet_at_ipv4_mapped_addresses() {
+    in_own_network(
+        "echo 1 > /proc/sys/net/ipv6/bindv6only
+        for id in 1 2; do
+            mkdir $id; echo $id > $id/myid
+            printf '%s\n' dataDir=$id clientPort=2181 initLimit=10 syncLimit=5 admin.enableServer=false > $id.cfg
+            for other in 1 2; do
+                host=[::ffff:127.0.0.$other]
+                echo \"server.$other=$host:2888:3888;$host:2181\" >> $id.cfg
+            done
+            zkfast start --overprovisioned $id.cfg
+        done
+        await 1.cfg
+        await 2.cfg | grep -F 'Client address: ::ffff:127.0.0.2'
+        zkfast status --cluster 1.cfg",
+    );
+}

@@ -1,6 +1,6 @@
 //! The keys of the client port, of sessions and of the tree. `row.rs` explains the syntax of `rows!`.
 
-use super::parse::{Checked, boolean, count, int, long, non_empty, number, or_refuse, or_warn, port};
+use super::parse::{Checked, boolean, count, int, long, number, or_refuse, or_warn, port};
 use super::row::{EITHER, FILE, FLAG, KeyReader, rows};
 use super::{
     client_limits::{self, MultiReadLimits},
@@ -157,7 +157,7 @@ impl TreeKeys {
 }
 
 fn client_host(reader: &KeyReader, key: &str) -> Option<String> {
-    let host = non_empty(reader, key);
+    let host = bare_host(reader, key);
     if host.is_some() && reader.get(CLIENT_PORT).is_none() {
         reader.warn(
             key,
@@ -226,11 +226,19 @@ fn memory_limit(reader: &KeyReader, key: &str) -> MemoryLimit {
     }
 }
 
+/// Reads a host. An IPv6 address loses its brackets, as it does in a `server` line.
+pub(super) fn bare_host(reader: &KeyReader, key: &str) -> Option<String> {
+    reader.non_empty(key).map(|host| without_brackets(host).to_owned())
+}
+
+fn without_brackets(host: &str) -> &str {
+    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+}
+
 /// Parses `host` as an IP address, with or without brackets; `None` for a host name or an address with a
 /// zone.
 pub fn ip_literal(host: &str) -> Option<IpAddr> {
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    bare.parse().ok().map(|address: IpAddr| address.to_canonical())
+    without_brackets(host).parse().ok().map(|address: IpAddr| address.to_canonical())
 }
 
 /// Whether `host` is a wildcard, which stands for all addresses of the machine.

@@ -3,14 +3,14 @@
 
 use super::parse::{Checked, boolean, int, non_empty, one_of, or_refuse, port, suggested_boolean, text_or};
 use super::row::{ConfigKey, EITHER, FILE, FLAG, KeyReader, KeyScope, rows};
-use super::{Way, sasl::PROVIDERS};
+use super::{Way, sasl::PROVIDERS, server::bare_host};
 use crate::{ConfigError, sources::settings::Settings};
 use std::{fmt, path::PathBuf};
 use zkfast_wire::Ensemble;
 
 rows! {
     SECURE_PORT: Option<u16> = FILE "secureClientPort", or_refuse(port, None);
-    SECURE_HOST: Option<String> = FILE "secureClientPortAddress", non_empty(), binds, needs "secureClientPort";
+    SECURE_HOST: Option<String> = FILE "secureClientPortAddress", bare_host(), binds, needs "secureClientPort";
     UNIFIED: bool = EITHER "client.portUnification", boolean(false), protects_if false;
     // An empty value must not match the certificates that have an empty subject.
     SUPER_USER: Option<String> = EITHER "X509AuthenticationProvider.superUser", non_empty();

@@ -5,12 +5,13 @@
 //! read the data anyway. The lines are HTTP headers, so `curl -H @FILE` logs in. Bitcoin Core's `.cookie` is
 //! the model.
 
+use crate::launch::address::reachable;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use std::{
     ffi::OsString,
     fs::{self, File},
     io::{self, Write},
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     os::unix::{ffi::OsStringExt, fs::OpenOptionsExt},
     path::{Path, PathBuf},
 };
@@ -80,11 +81,7 @@ impl LocalLogin {
 
     /// The AdminServer's URL on this host, without a path.
     pub fn url(&self) -> String {
-        let mut address = self.address;
-        if address.ip().is_unspecified() {
-            address.set_ip(Ipv4Addr::LOCALHOST.into());
-        }
-        format!("{}://{address}", self.scheme())
+        format!("{}://{}", self.scheme(), reachable(self.address))
     }
 
     /// A line for a terminal, never for a log. Browsers do not send the fragment of a URL.

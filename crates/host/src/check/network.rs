@@ -4,7 +4,7 @@ use std::{
     cell::RefCell,
     collections::BTreeMap,
     io::ErrorKind,
-    net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
     sync::mpsc,
     thread,
     time::{Duration, Instant},
@@ -49,8 +49,7 @@ impl Hosts {
             let sender = sender.clone();
             // If the thread cannot be spawned, the name is not checked.
             let _ = thread::Builder::new().name("lookup".to_owned()).spawn(move || {
-                let addresses =
-                    (host.as_str(), 0).to_socket_addrs().map(Iterator::collect).unwrap_or_default();
+                let addresses = address::look_up(&host, 0).unwrap_or_default();
                 let _ = sender.send((host, addresses));
             });
         }

@@ -3,7 +3,7 @@
 
 use std::{
     io::ErrorKind,
-    net::{Ipv4Addr, SocketAddr, TcpStream},
+    net::{SocketAddr, TcpStream},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -168,10 +168,7 @@ fn client_address(options: &ServeOptions, process: Option<&ApacheProcess>) -> Op
             address::listen(address, 1).err().filter(|error| error.kind() == ErrorKind::AddrInUse)?;
         }
     }
-    if address.ip().is_unspecified() {
-        address.set_ip(Ipv4Addr::LOCALHOST.into());
-    }
-    Some(address)
+    Some(address::reachable(address))
 }
 
 /// The error for a metrics provider that was added to Apache's file for zkfast's sake.

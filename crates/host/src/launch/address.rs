@@ -1,4 +1,5 @@
-//! Resolves the configured client host to a listen address, as Java does (row O9).
+//! Resolves the configured client host to a listen address, as Java does (row O9), and to the address
+//! at which a tool on this machine reaches that listener.
 
 use std::{
     io,
@@ -77,18 +78,30 @@ fn preferred(keys: &ListenKeys, found: &[SocketAddr]) -> SocketAddr {
     *found.iter().min_by_key(|address| preference.rank(address.ip())).expect("a lookup returns an address")
 }
 
-/// All addresses of `host`. The list is never empty.
-fn look_up(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+/// The address at which this machine reaches a listener on `bound`. A wildcard listener always accepts IPv4,
+/// but IPv6 only where that is enabled.
+pub fn reachable(bound: SocketAddr) -> SocketAddr {
+    if bound.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, bound.port()).into() } else { bound }
+}
+
+/// All addresses of `host`, which may be in brackets, or the reason why it has none. The list is never empty.
+/// As in Java, an IPv4-mapped address such as `::ffff:10.0.0.1` is that IPv4 address.
+pub fn look_up(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
     let found = match (zoo_cfg::ip_literal(host), with_zone(host, port)) {
         (Some(address), _) => Ok(vec![SocketAddr::new(address, port)]),
         (None, Some(zoned)) => zoned.map(|address| vec![address.into()]),
-        (None, None) => (host, port).to_socket_addrs().map(Iterator::collect),
+        (None, None) => (host, port).to_socket_addrs().map(|found| found.map(unmapped).collect()),
     };
     match found {
         Ok(found) if found.is_empty() => Err(format!("{host} resolves to no address")),
         Ok(found) => Ok(found),
         Err(error) => Err(format!("cannot resolve the address {host}: {error}")),
     }
+}
+
+fn unmapped(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
 }
 
 /// Parses a link-local address with a zone, such as `fe80::1%eth0` or `fe80::1%2`; `None` if `host` has another form.

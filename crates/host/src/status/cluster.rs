@@ -8,7 +8,7 @@
 use std::{
     collections::BTreeMap,
     io,
-    net::{Shutdown, TcpStream, ToSocketAddrs},
+    net::{Shutdown, TcpStream},
     sync::{Arc, mpsc},
     time::{Duration, Instant},
 };
@@ -21,6 +21,7 @@ use zkfast_wire::{
 };
 
 use super::obstacles::Obstacle;
+use crate::launch::address::{look_up, reachable};
 use zkfast_config::{
     Config,
     zoo_cfg::{ip_literal, is_wildcard},
@@ -420,12 +421,11 @@ fn query(
 /// addresses. The DNS lookup may exceed `deadline`.
 pub fn connect(address: &HostPort, deadline: Instant) -> io::Result<TcpStream> {
     let unresolved = || io::Error::new(io::ErrorKind::NotFound, "its name does not resolve");
-    let resolved: Vec<_> =
-        (address.host.as_str(), address.port).to_socket_addrs().map_err(|_| unresolved())?.collect();
+    let resolved = look_up(&address.host, address.port).map_err(|_| unresolved())?;
     let mut failure = unresolved();
     for (tried, socket_address) in resolved.iter().enumerate() {
         let share = deadline.saturating_duration_since(Instant::now()) / (resolved.len() - tried) as u32;
-        match TcpStream::connect_timeout(socket_address, share.max(Duration::from_millis(1))) {
+        match TcpStream::connect_timeout(&reachable(*socket_address), share.max(Duration::from_millis(1))) {
             Ok(socket) => return Ok(socket),
             Err(error) => failure = error,
         }

@@ -1,16 +1,17 @@
 //! Finds the other members of an ensemble from the client address of one.
 
 use crate::{connection::ConnectionOptions, members};
-use std::net::ToSocketAddrs;
-use zkfast_host::status::cluster::MemberStatus;
+use zkfast_host::{
+    launch::address::{look_up, reachable},
+    status::cluster::MemberStatus,
+};
 
 /// The members whose client address is usable from this host. Empty unless one of the named addresses is the
 /// client port of a running member.
 pub(super) fn reachable_members(connection: &ConnectionOptions) -> Vec<MemberStatus> {
     let cluster = connection.admin_digest().ok().and_then(|digest| members::probe(connection, digest).ok());
     let is_loopback = |host: &str| {
-        let addresses = (host.trim_matches(['[', ']']), 0).to_socket_addrs();
-        addresses.is_ok_and(|mut all| all.any(|address| address.ip().is_loopback()))
+        look_up(host, 0).into_iter().flatten().any(|address| reachable(address).ip().is_loopback())
     };
     let is_ensemble_local =
         connection.servers().is_ok_and(|named| named.servers.iter().all(|server| is_loopback(&server.host)));

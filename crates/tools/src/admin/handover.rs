@@ -14,7 +14,11 @@ use std::process::ExitCode;
 use zkfast_host::admin::routes::HANDOVER;
 
 pub(crate) fn run(access: &AdminAccess) -> Result<ExitCode, ToolError> {
-    hand_over(access, true)
+    let mut printer = Printer::new(access.format);
+    printer.stage("handing over", None);
+    let leader = hand_over(access, true)?;
+    printer.result(&format!("Server {leader} leads now."), &NewLeader { leader })?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The leader's client address, if the servers were named by their client addresses.
@@ -36,19 +40,15 @@ struct NewLeader {
 }
 
 /// Posts the command to each named server until one accepts it. If all are followers and `may_search` is set,
-/// finds the leader and posts the command there.
-fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<ExitCode, ToolError> {
+/// finds the leader and posts the command there. Returns the id of the new leader.
+fn hand_over(arguments: &AdminAccess, may_search: bool) -> Result<i64, ToolError> {
     let mut remote = Remote::new(&arguments.connection)?;
     let target = arguments.path_of(HANDOVER);
     // A follower replies with 409 Conflict.
     let (mut reasons, mut followers, mut is_refused) = (Vec::new(), 0, false);
     for _ in 0..remote.server_count() {
         match remote.post(&target).map(|fields| fields["leader_id"].as_i64()) {
-            Ok(Some(leader)) => {
-                Printer::new(arguments.format)
-                    .result(&format!("Server {leader} leads now."), &NewLeader { leader })?;
-                return Ok(ExitCode::SUCCESS);
-            }
+            Ok(Some(leader)) => return Ok(leader),
             Ok(None) => reasons.push("a server's answer names no leader: it is no AdminServer".to_owned()),
             Err((Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), reason)) => {
                 is_refused = true;

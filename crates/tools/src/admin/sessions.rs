@@ -158,6 +158,8 @@ fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, Too
         members: BTreeSet::new(),
         failures: BTreeSet::new(),
     };
+    let mut printer = Printer::new(access.format);
+    printer.stage("querying the servers", None);
     listing.query_all(&access.connection, &target)?;
     if (listing.answered.is_empty() || !listing.missing().is_empty())
         && let Some(others) = other_members(&access.connection, &listing.answered)
@@ -179,7 +181,6 @@ fn list(access: &AdminAccess, selection: &ListSelection) -> Result<ExitCode, Too
         ("sessions", session_table(&rows), ListedRows::Sessions(rows), is_cut)
     };
     let is_cut = is_cut || listing.is_cut;
-    let mut printer = Printer::new(access.format);
     printer.result(text.trim_end(), &ListJson { rows, is_cut, missing_servers: &missing })?;
     if is_cut {
         printer
@@ -244,6 +245,7 @@ fn close(access: &AdminAccess, ids: &[SessionId]) -> Result<ExitCode, ToolError>
     let mut others = None;
     let (mut closed, mut failed) = (Vec::new(), Vec::new());
     let mut printer = Printer::new(access.format);
+    printer.stage("closing the sessions", None);
     for id in ids {
         let target = format!("{}?session={id}", access.path_of(CLOSE_SESSION));
         let mut failures = Vec::new();

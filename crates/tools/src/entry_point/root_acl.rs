@@ -4,7 +4,6 @@
 use std::{
     error::Error,
     fs,
-    net::Ipv4Addr,
     path::PathBuf,
     thread,
     time::{Duration, Instant},
@@ -91,10 +90,8 @@ fn first_login(translation: &Translation) -> Result<Initiator, Box<dyn Error>> {
 }
 
 fn connect(cfg: &Config, login: Option<Initiator>) -> Result<Client, Box<dyn Error>> {
-    let mut server = address::of(&cfg.listen, cfg.listen.port.ok_or("the server has only a TLS port")?)?;
-    if server.ip().is_unspecified() {
-        server.set_ip(Ipv4Addr::LOCALHOST.into());
-    }
+    let port = cfg.listen.port.ok_or("the server has only a TLS port")?;
+    let server = address::reachable(address::of(&cfg.listen, port)?);
     // Fail fast while the port is closed: the client would pause for up to 1 s after a refused connection.
     std::net::TcpStream::connect(server)?;
     Ok(Client::connect(

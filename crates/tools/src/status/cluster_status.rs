@@ -7,6 +7,7 @@ use rustls::ClientConfig;
 use serde_json::Value;
 use zkfast_wire::{Ensemble, ServerId};
 
+use super::spinner::with_spinner;
 use crate::{
     connection::ConnectionOptions,
     text::{json, table},
@@ -32,6 +33,16 @@ pub(crate) fn run(
     connection: &ConnectionOptions,
     json: bool,
 ) -> Result<ExitCode, StartError> {
+    let (found, obstacles) = with_spinner("querying the servers", || survey(config, arguments, connection))?;
+    Ok(print(&found, json, &obstacles))
+}
+
+/// Queries the members of the newest membership that `config` leads to.
+fn survey(
+    config: &Path,
+    arguments: &Arguments,
+    connection: &ConnectionOptions,
+) -> Result<(Cluster, Vec<Obstacle>), StartError> {
     let flags = scripts::server_flags(config);
     let data_dir = arguments.data_dir.as_deref();
     let mut cfg =
@@ -67,7 +78,7 @@ pub(crate) fn run(
         }
         found.members.sort_by_key(|member| member.target.id);
     }
-    Ok(print(&found, json, &obstacles))
+    Ok((found, obstacles))
 }
 
 pub(crate) struct Probed {

@@ -1,6 +1,6 @@
 //! `zkfast status --server`: the state of servers whose configuration files are not on this machine.
 
-use super::cluster_status;
+use super::{cluster_status, spinner::with_spinner};
 use crate::{
     connection::ConnectionOptions,
     error::ToolError,
@@ -52,7 +52,9 @@ fn probe(connection: &ConnectionOptions) -> Result<Cluster, ToolError> {
         is_tls: tls.is_some(),
     };
     let targets = connection.servers()?.servers.into_iter().zip(1..).map(target).collect();
-    Ok(cluster::survey_members(&Ensemble::default(), targets, tls.as_ref(), cluster_status::TIMEOUT).0)
+    let survey =
+        || cluster::survey_members(&Ensemble::default(), targets, tls.as_ref(), cluster_status::TIMEOUT);
+    Ok(with_spinner("querying the servers", survey).0)
 }
 
 #[derive(Serialize)]

@@ -1,7 +1,7 @@
 //! `zkfast status`: finds the client port as `zkServer.sh` does, sends `srvr`, and prints the server's mode.
 
 use std::io::{self, IsTerminal};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use std::time::Duration;
 use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
 use zkfast_client::four_letter_command_over;
 
-use super::cluster_status;
+use super::{cluster_status, spinner::with_spinner};
 use crate::text::{json, table};
-use zkfast_config::{Config, ConfigError, JavaFlags, my_id, tls::TlsKeys};
+use zkfast_config::{Config, ConfigError, JavaFlags, my_id, tls::TlsKeys, zoo_cfg::is_wildcard};
 use zkfast_host::{
     admin::local_login::LocalLogin,
     installation::{lines::Lines, scripts::Script},
-    launch::arguments::Arguments,
+    launch::{address, arguments::Arguments},
     status::cluster::{self, State},
 };
 
@@ -42,6 +42,24 @@ pub struct LocalServer {
     pub client: JavaFlags,
     /// Needed only for a secure port.
     pub cfg: Result<Config, ConfigError>,
+}
+
+impl LocalServer {
+    /// As [`find_port`]. But `zkServer.sh` stops at `clientPort`, although the server obeys its `server` line.
+    fn client_port(&self) -> (Vec<&'static str>, Option<ClientPort>) {
+        let (notes, mut found) = find_port(&self.lines, &self.arguments);
+        if let (Some(found), Ok(cfg)) = (&mut found, &self.cfg)
+            && !found.is_secure
+            && self.arguments.client_port.is_none()
+            && let Some(line) = cfg.server_id.and_then(|id| cfg.ensemble.member(id)?.client.as_ref())
+        {
+            found.port = line.port.to_string();
+            if self.arguments.client_address.is_none() && !is_wildcard(&line.host) {
+                found.host.clone_from(&line.host);
+            }
+        }
+        (notes, found)
+    }
 }
 
 /// The client certificate with which a TLS-only server is queried.
@@ -100,7 +118,7 @@ impl Identity {
 
 /// Prints the client port and the server's mode. Exit code 0 if the server reports a mode, else 1.
 pub fn status(server: &LocalServer) -> ExitCode {
-    let (notes, found) = find_port(&server.lines, &server.arguments);
+    let (notes, found) = server.client_port();
     for note in notes {
         println!("{note}");
     }
@@ -144,8 +162,7 @@ fn show_console(server: &LocalServer) {
 
 /// As [`status`], but prints one JSON object.
 pub(crate) fn status_json(server: &LocalServer) -> ExitCode {
-    let state = match find_port(&server.lines, &server.arguments).1.map(|port| (contact(&port, server), port))
-    {
+    let state = match server.client_port().1.map(|port| (contact(&port, server), port)) {
         None => State::Down("its configuration names no client port".to_owned()),
         Some((Ok(Some(answer)), _)) => cluster::parse(&answer),
         Some((Ok(None), ClientPort { port, .. })) => {
@@ -217,14 +234,17 @@ fn contact(found: &ClientPort, server: &LocalServer) -> Result<Option<String>, S
     let identity = identity.map_err(|error| format!("No certificate to ask it with: {error}"))?;
     let Ok(port) = found.port.parse::<u16>() else { return Ok(None) };
     let mut failure = None;
-    // A name may stand for several addresses, of which the server listens on one.
-    let answer = (found.host.as_str(), port).to_socket_addrs().into_iter().flatten().find_map(|address| {
+    let query = |address| {
         let stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
         let Some(identity) = &identity else { return srvr(stream, None).ok() };
         let advice = identity.advice();
         let explain =
             |error| format!("A server listens on {address}, but TLS with it failed: {error}. {advice}");
         identity.send_srvr(stream).map_err(|error| failure = Some(explain(error))).ok()
+    };
+    // A name may stand for several addresses, of which the server listens on one.
+    let answer = with_spinner("querying the server", || {
+        address::look_up(&found.host, port).into_iter().flatten().map(address::reachable).find_map(query)
     });
     failure.filter(|_| answer.is_none()).map_or(Ok(answer), Err)
 }
