@@ -70,7 +70,7 @@ fn changed_login_between_servers_needs_a_restart() {
     let cluster = Cluster::start(&[Kind::Zkfast; 2], shape);
     assert_eq!(reload(&cluster.zoo_cfg(0), home.path(), &jaas).ok(), "No change was applied.\n");
     for _ in 0..2 {
-        let out = reload(&cluster.zoo_cfg(0), home.path(), &jaas.replace("old", "new")).ok();
-        assert!(out.contains("Needs a restart: JAAS section QuorumServer"), "{out}");
+        reload(&cluster.zoo_cfg(0), home.path(), &jaas.replace("old", "new"))
+            .expect(3, &["Needs a restart: JAAS section QuorumServer"]);
     }
 }

@@ -10,13 +10,13 @@ use support::{
 
 const QUOTA_EXCEEDED: i32 = -125;
 
-/// Appends `lines` to the file and reloads it. Takes them out again if the exit code is not 0.
+/// Appends `lines` to the file and reloads it. Takes them out again if the reload fails.
 #[track_caller]
 fn reload(config: &Path, lines: &str, code: i32) -> String {
     let before = fs::read_to_string(config).unwrap();
     fs::write(config, format!("{before}{lines}\n")).unwrap();
     let output = zkfast(&format!("zkfast reload {} 2>&1", config.display()), code);
-    if code != 0 {
+    if code == 1 {
         fs::write(config, before).unwrap();
     }
     output
@@ -31,7 +31,7 @@ fn reloaded_settings_take_effect() {
     let output = reload(
         &config,
         "maxSessionEphemerals=1\nmaxSessionWatches=1\nsnapCount=777\nssl.keyStore.password=hunter2",
-        0,
+        3,
     );
     assert!(
         output.contains("Applied: maxSessionWatches: (default) -> 1") && !output.contains("hunter2"),
@@ -41,7 +41,7 @@ fn reloaded_settings_take_effect() {
     assert_eq!(["/a", "/"].map(|path| client.get(path, true).err()), [None, Some(QUOTA_EXCEEDED)]);
 
     let output =
-        reload(&config, "memoryLimit=64m\nrequest.warningthresholdms=1\nauditlog.file=a\\u001b[2J\\nb", 0);
+        reload(&config, "memoryLimit=64m\nrequest.warningthresholdms=1\nauditlog.file=a\\u001b[2J\\nb", 3);
     assert!(
         output.contains("Needs a restart: snapCount")
             && !output.contains(['\x1b'])
@@ -49,7 +49,7 @@ fn reloaded_settings_take_effect() {
         "{output}"
     );
     assert_eq!((0..60).find_map(|_| client.create("/big", &[1; 500_000], 2).err()), Some(QUOTA_EXCEEDED));
-    reload(&config, "memoryLimit=256m", 0);
+    reload(&config, "memoryLimit=256m", 3);
     // The measured memory may have stopped the tree below its share. With 50 MB more, it is surely above.
     for _ in 0..100 {
         client.create("/big", &[1; 500_000], 2).expect("more memory");
@@ -73,13 +73,13 @@ fn reloaded_settings_take_effect() {
         assert!(output.contains("nothing was changed") && output.contains(invalid), "{output}");
         assert_eq!(server.four_letter("ruok").unwrap(), "imok");
     }
-    reload(&config, "4lw.commands.whitelist=conf\nmaxClientCnxns=77\nmaxClientRequestsPerSecond=5", 0);
+    reload(&config, "4lw.commands.whitelist=conf\nmaxClientCnxns=77\nmaxClientRequestsPerSecond=5", 3);
     assert!(server.four_letter("ruok").unwrap().contains("not in the whitelist"));
     assert!(server.four_letter("conf").unwrap().contains("maxClientCnxns=77"));
     await_that("a delay", || {
         client.exists("/", false).is_ok() && server.log_text().contains("Delaying requests")
     });
-    reload(&config, "maxClientCnxns=1\nlogLevel=error", 0);
+    reload(&config, "maxClientCnxns=1\nlogLevel=error", 3);
     assert!(
         Client::handshake_if_up(server.address, &Handshake::new(10_000)).is_none_or(|opened| opened.is_err())
     );
@@ -88,6 +88,16 @@ fn reloaded_settings_take_effect() {
     server.stop();
     assert!(!fs::read_to_string(log).unwrap().contains("Refusing 127."));
     assert!(reload(&config, "", 1).contains("cannot reach a server"));
+}
+
+/// Danger: the operator edits a copy of the file, and takes its settings for applied.
+#[test]
+fn reload_of_another_file_exits_with_3() {
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
+    let copy = home.path().join("copy.cfg");
+    fs::copy(config_path(home.path(), server.address.port()), &copy).unwrap();
+    assert!(reload(&copy, "maxClientCnxns=5", 3).contains("the file that it was started with"));
 }
 
 /// Danger: default purging goes on after an operator has turned it off, or a new rule waits for a restart.

@@ -50,7 +50,7 @@ fn restart_leaves_a_supervised_server_running() {
     for before in ["true", "echo 99999999 > data/zookeeper_server.pid"] {
         let ran = site.run(1, &format!("{before}; zkfast restart zoo.cfg"));
         assert_eq!(ran.expect(1, &["nothing was restarted", &process]).out, "");
-        site.run(1, "zkfast stop zoo.cfg").expect(0, &["nothing was stopped", &process]);
+        site.run(1, "zkfast stop zoo.cfg").expect(1, &["nothing was stopped", &process]);
     }
     site.ok(1, &format!("zkfast status zoo.cfg; kill {pid}"));
 }
@@ -116,4 +116,48 @@ fn check_passes_beside_the_apache_that_it_replaces() {
     assert!(text.contains("until you replace it") && text.contains("nothing is purged"), "{text}");
     let is_complaint = |line: &str| line.split_whitespace().take(2).eq(["warning", "switch"]);
     assert!(text.contains("compared with Apache") && !text.lines().any(is_complaint), "{text}");
+}
+
+/// Danger: a server that hangs does not reply, so `ensemble stop` takes it for stopped.
+#[test]
+#[ignore = "needs iproute2, namespaces, nftables"]
+fn ensemble_stop_fails_while_a_server_hangs() {
+    let Some(site) = Site::new() else { return };
+    site.ok(OPERATOR, "zkfast ensemble; kill -STOP $(cat zkfast-ensemble/2/data/*.pid)");
+    let failed = site.run(OPERATOR, "zkfast ensemble stop").expect(1, &["server 2", "has not ended"]);
+    let advice = failed.err.split_once("run: ").expect("a command").1.lines().next().expect("a line");
+    site.ok(OPERATOR, &format!("{advice}; await zkfast ensemble stop"));
+}
+
+/// Danger: a command waits for a server without a sign of life, and the operator ends it.
+#[test]
+#[ignore = "needs iproute2, namespaces, nftables"]
+fn commands_that_wait_show_progress_at_a_terminal() {
+    let Some(site) = Site::new() else { return };
+    site.configure(1, STANDALONE);
+    site.ok(1, "zkfast start zoo.cfg");
+    for (command, activity, result) in [
+        ("check", "querying the running server", "0 errors"),
+        ("reload", "waiting for the server", "No change was applied"),
+        ("stop", "stopping the server", "Stopping zookeeper ... STOPPED"),
+    ] {
+        let script = format!(
+            "pid=$(cat data/*.pid); kill -STOP $pid
+            TERM=xterm script -qefc 'zkfast {command} zoo.cfg' {command}.screen &
+            await grep -q '{activity}' {command}.screen; kill -CONT $pid; wait $!"
+        );
+        site.run(1, &script).expect(0, &[result]);
+    }
+}
+
+/// Danger: a deployment script goes on with certificates that the peers refuse.
+#[test]
+#[ignore = "needs iproute2, namespaces, nftables"]
+fn secure_exits_with_3_if_a_certificate_lacks_a_name() {
+    let Some(site) = Site::new() else { return };
+    site.configure(1, &STOCK.replace("zoo3", "late"));
+    site.run(1, "zkfast secure zoo.cfg").expect(3, &["late does not resolve here"]);
+    site.ok(1, "zkfast secure zoo.cfg --name 10.99.0.3");
+    site.run(1, "cp tls/client.pem tls/server-1.pem; zkfast secure zoo.cfg --name 10.99.0.3")
+        .expect(3, &["another authority"]);
 }

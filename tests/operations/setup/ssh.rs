@@ -209,6 +209,8 @@ fn restarts_and_upgrades_under_load_lose_no_session() {
         assert_eq!([1, 2, 3].map(size), [old_size; 3]);
 
         site.ok(OPERATOR, "cp ../bin/zkfast newer; echo >> newer");
+        ensemble("start --program newer")
+            .expect(1, &["ensemble upgrade with the same options", "Nothing was changed."]);
         ensemble("upgrade --program newer").expect(0, &["replace the program, restart"]).leader();
         assert_eq!([1, 2, 3].map(size), [old_size + 1; 3]);
     });
@@ -228,7 +230,8 @@ fn restarts_and_upgrades_under_load_lose_no_session() {
     ensemble("stop").expect(1, &["server 3 (zoo3): cannot be reached", "Nothing was changed."]);
     assert_eq!(pids(), running);
     assert_eq!(ensemble("status").expect(1, &["Server 3: cannot be reached"]).roles()[2], "unknown");
-    ensemble("stop --skip-unreachable").expect(0, &["Skipping server 3", "Stopped."]);
+    ensemble("stop --skip-unreachable")
+        .expect(0, &["Skipping server 3", "Stopped. The skipped servers may still run."]);
     ensemble("start --skip-unreachable").expect(0, &["2 of 3 voters"]);
 
     // Its replacement gets the settings of the others.

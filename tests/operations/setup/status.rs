@@ -163,7 +163,7 @@ fn start_waits_for_the_ports_of_a_member_but_not_for_ever() {
     site.configure(1, &STOCK.replace("zoo1", "late"));
     let waiting = site
         .run(1, "zkfast start zoo.cfg")
-        .expect(0, &["has yet to open its ports", "Warning: cannot listen on late"]);
+        .expect(3, &["has yet to open its ports", "Warning: cannot listen on late"]);
     assert_eq!(waiting.out, "Starting zookeeper ... STILL STARTING\n");
     let script = "zkfast stop zoo.cfg; rm data/*.out; zkfast start zoo.cfg & await grep -q looking data/zookeeper-$USER-server-$(uname -n).out
                   echo 10.99.0.1 late >> /etc/hosts; wait $!; ss -ltn";

@@ -12,6 +12,7 @@ mod options;
 mod real_files;
 mod server_log;
 mod shell;
+mod stopping;
 
 use std::{fs, process::Command};
 use support::{Client, Daemon, Kind, Process, Ran, await_ok, await_that, daemon::is_running, script, server};
@@ -228,7 +229,7 @@ fn stop_reports_a_server_that_does_not_end() {
     let pid = site.pid().expect("a server");
     let shell = |command: &str| script::run(Command::new("sh").args(["-c", command])).ok();
     shell(&format!("kill -STOP {pid}"));
-    let Ran { out, err, .. } = site.verb(Kind::Zkfast, "stop");
+    let Ran { out, err, .. } = site.verb(Kind::Zkfast, "stop").expect(1, &[]);
     assert_eq!((last_line(&out), site.pid()), ("Stopping zookeeper ... FAILED TO STOP", Some(pid)));
     shell(err.split_once("run: ").expect(&err).1);
     await_that("the server has ended", || !is_running(pid));

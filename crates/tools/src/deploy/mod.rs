@@ -17,7 +17,7 @@ use std::{process::ExitCode, time::Duration};
 
 use crate::{
     installation::config_text,
-    status::cluster_status,
+    status::{cluster_status, spinner::with_spinner},
     text::table::{self, print},
 };
 use arguments::{Action, EnsembleArguments};
@@ -83,7 +83,7 @@ fn carry_out(
     servers: &[Server],
     programs: &[Program],
 ) -> Result<ExitCode, Report> {
-    let outcomes = survey_hosts(arguments, transport, servers);
+    let outcomes = with_spinner("inspecting the hosts", || survey_hosts(arguments, transport, servers));
     let (hosts, skipped) = accept_survey(arguments, servers, outcomes)?;
     let planner = Planner::new(arguments, programs, servers, &hosts);
     let rollout =
@@ -160,7 +160,11 @@ fn stop(arguments: &EnsembleArguments, rollout: &Rollout<'_>) -> Result<(), Repo
         return Ok(());
     }
     rollout.stop()?;
-    print("Stopped.\n");
+    print(if rollout.skipped.is_empty() {
+        "Stopped.\n"
+    } else {
+        "Stopped. The skipped servers may still run.\n"
+    });
     Ok(())
 }
 
@@ -188,9 +192,19 @@ fn launch<'a>(
         changes.sort_by_key(|change| rollout::restart_rank(&current, change.host));
     }
 
+    let keeps_programs = arguments.action == Action::Start && has_other_program(rollout.hosts, programs);
+    if keeps_programs
+        && !arguments.program.is_empty()
+        && changes.iter().all(|change| change.program.is_none())
+    {
+        let refusal = "start installs --program only on hosts that have no program. To replace theirs, run zkfast \
+                       ensemble upgrade with the same options. To keep it, leave --program out.";
+        return Err(unchanged(vec![refusal.to_owned()]));
+    }
+
     show_plan(changes.iter().map(|change| (change.host, describe_launch(change, mode))));
-    if arguments.action == Action::Start {
-        show_kept_programs(rollout.hosts, programs);
+    if keeps_programs {
+        print("Hosts keep their program, which is not this one. zkfast ensemble upgrade replaces it.\n");
     }
     if arguments.dry_run {
         show_configs(&changes);
@@ -246,11 +260,9 @@ fn describe_launch(change: &HostPlan<'_>, mode: LaunchMode) -> String {
     [change.steps(), vec![last_step]].concat().join(", ")
 }
 
-fn show_kept_programs(hosts: &[Host], programs: &[Program]) {
+fn has_other_program(hosts: &[Host], programs: &[Program]) -> bool {
     let mut installed = hosts.iter().filter_map(|host| host.installed.checksum.as_ref());
-    if installed.any(|sum| programs.iter().all(|program| program.checksum != *sum)) {
-        print("Hosts keep their program, which is not this one. zkfast ensemble upgrade replaces it.\n");
-    }
+    installed.any(|sum| programs.iter().all(|program| program.checksum != *sum))
 }
 
 /// Inspects the files, the data and the server of each host, in parallel.

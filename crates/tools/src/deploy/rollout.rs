@@ -17,7 +17,7 @@ use super::{
     steps, survey,
     transport::{Failure, Transport},
 };
-use crate::text::table::print;
+use crate::{status::spinner::with_spinner, text::table::print};
 use zkfast_storage::diverged::REASON as DIVERGED;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -105,31 +105,38 @@ impl Rollout<'_> {
     /// Polls all servers until `is_done`, at most for `--timeout`. In messages, `goal` follows "waiting for".
     fn wait_for(&self, goal: &str, is_done: impl Fn(&Cluster) -> bool) -> Result<Cluster, Report> {
         let deadline = Instant::now() + self.transport.timeout;
-        loop {
-            let query = |host: &Host| {
-                survey::state(self.transport, &host.server)
-                    .unwrap_or_else(|failure| State::Unknown(failure.to_string()))
-            };
-            let cluster = self.cluster_of(in_parallel(self.hosts, query));
-            if self.transport.is_interrupted() {
-                return Err(vec![format!("interrupted while waiting for {goal}")]);
+        with_spinner("waiting for the servers", || {
+            loop {
+                let query = |host: &Host| {
+                    survey::state(self.transport, &host.server)
+                        .unwrap_or_else(|failure| State::Unknown(failure.to_string()))
+                };
+                let cluster = self.cluster_of(in_parallel(self.hosts, query));
+                if self.transport.is_interrupted() {
+                    return Err(vec![format!("interrupted while waiting for {goal}")]);
+                }
+                if is_done(&cluster) {
+                    return Ok(cluster);
+                }
+                if Instant::now() > deadline {
+                    let missing = self.hosts.iter().filter_map(|host| {
+                        let member =
+                            cluster.member(host.server.id).filter(|member| !member.is_in_ensemble())?;
+                        let diverged = self.has_diverged(host, &member.state).then_some(DIVERGED);
+                        let state =
+                            diverged.or(member.problem()).unwrap_or("it runs, but has not joined the others");
+                        Some(format!(
+                            "{}: {state}. Its log is {}/zookeeper-*.out",
+                            host.server, host.data.dir
+                        ))
+                    });
+                    let waited =
+                        format!("waited {} s (--timeout) for {goal}", self.transport.timeout.as_secs());
+                    return Err([waited].into_iter().chain(missing).collect());
+                }
+                thread::sleep(POLL_INTERVAL);
             }
-            if is_done(&cluster) {
-                return Ok(cluster);
-            }
-            if Instant::now() > deadline {
-                let missing = self.hosts.iter().filter_map(|host| {
-                    let member = cluster.member(host.server.id).filter(|member| !member.is_in_ensemble())?;
-                    let diverged = self.has_diverged(host, &member.state).then_some(DIVERGED);
-                    let state =
-                        diverged.or(member.problem()).unwrap_or("it runs, but has not joined the others");
-                    Some(format!("{}: {state}. Its log is {}/zookeeper-*.out", host.server, host.data.dir))
-                });
-                let waited = format!("waited {} s (--timeout) for {goal}", self.transport.timeout.as_secs());
-                return Err([waited].into_iter().chain(missing).collect());
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
+        })
     }
 
     /// Runs `step` on all `hosts` in parallel.
@@ -138,7 +145,8 @@ impl Rollout<'_> {
         hosts: &[&Host],
         step: impl Fn(&Transport, &Host) -> Result<(), Failure> + Sync,
     ) -> Result<(), Report> {
-        let outcomes = in_parallel(hosts, |host| step(self.transport, host));
+        let outcomes =
+            with_spinner("waiting for the hosts", || in_parallel(hosts, |host| step(self.transport, host)));
         let report = failures(hosts.iter().map(|host| &host.server), &outcomes);
         if report.is_empty() { Ok(()) } else { Err(report) }
     }
@@ -159,7 +167,9 @@ impl Rollout<'_> {
 
     /// Stages the files of all hosts, or of none.
     fn stage(&self, changes: &[&HostPlan<'_>]) -> Result<(), Report> {
-        let outcomes = in_parallel(changes, |change| steps::stage(self.transport, change));
+        let outcomes = with_spinner("copying and checking the files", || {
+            in_parallel(changes, |change| steps::stage(self.transport, change))
+        });
         let hosts: Vec<_> = changes.iter().map(|change| change.host).collect();
         let mut report = failures(hosts.iter().map(|host| &host.server), &outcomes);
         if report.is_empty() && self.transport.is_interrupted() {
@@ -227,9 +237,11 @@ impl Rollout<'_> {
                 }
             }
             let resume = Instant::now() + pause;
-            while Instant::now() < resume && !self.transport.is_interrupted() {
-                thread::sleep(POLL_INTERVAL.min(pause));
-            }
+            with_spinner("pausing before the next server", || {
+                while Instant::now() < resume && !self.transport.is_interrupted() {
+                    thread::sleep(POLL_INTERVAL.min(pause));
+                }
+            });
         }
     }
 

@@ -66,11 +66,12 @@ install_staged zoo.cfg "$config"
 "#;
 
 /// Runs `zkfast $verb`. Its output is captured on the host, because a write to a dropped ssh connection could
-/// end `restart` between its stop and its start.
+/// end `restart` between its stop and its start. The rollout itself waits for a server that is still starting.
 const RUN_VERB: &str = r#"
 output=$("$program" "$verb" $options "$config" 2>&1) && exit
 case $output in
-    *"has not ended"*) fail "its server hangs. It was asked to stop, and will when it runs again. End it with kill -9, then run zkfast ensemble start" ;;
+    *"STILL STARTING"*) exit 0 ;;
+    *"has not ended"*) [ "$verb" = stop ] || fail "its server hangs. It was asked to stop, and will when it runs again. End it with kill -9, then run zkfast ensemble start" ;;
 esac
 printf '%s\n' "$output" >&2
 exit 1
@@ -147,7 +148,7 @@ pub(super) fn run_verb(transport: &Transport, host: &Host, verb: &str) -> Result
     transport.run(&host.server, job).map(drop)
 }
 
-/// Stops the server, and checks that its client port is closed, because `zkfast stop` always exits with 0.
+/// Stops the server, and checks that its client port is closed: a server with other files may hold that port.
 pub(super) fn stop(transport: &Transport, host: &Host) -> Result<(), Failure> {
     run_verb(transport, host, "stop")?;
     match survey::state(transport, &host.server) {

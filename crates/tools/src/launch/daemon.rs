@@ -5,7 +5,7 @@
 //! `zookeeper-<user>-server-<host>.out` in `$ZOO_LOG_DIR`, or in `dataDir` if that is not set.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::supervisor;
-use crate::text::table;
+use crate::{files::EXIT_CODE_WARNINGS, status::spinner::with_spinner, text::table};
 use zkfast_config::Environment;
 use zkfast_host::{
     check::DaemonFacts,
@@ -93,7 +93,7 @@ impl Daemon {
     fn command(&self) -> Command {
         let program = std::env::current_exe().unwrap_or_else(|_| "zkfast".into());
         let mut command = Command::new(&program);
-        if Script::of_process() == Some(Script::Server) {
+        if is_apache_script() {
             command.arg(MAIN_CLASS);
         }
         // A binary that is named zkServer.sh requires a verb.
@@ -108,6 +108,7 @@ impl Daemon {
     }
 
     /// Starts the server. Exit code 1 if it is running already, or exits before it has opened its ports.
+    /// Exit code 3 if it has not opened them in time.
     pub fn start(&self) -> ExitCode {
         if !self.may_create_data_dir {
             let txnlog = self.data_log_dir.as_deref().map(|dir| ("txnlog", dir));
@@ -121,15 +122,14 @@ impl Daemon {
                 }
             }
         }
-        // A broken standard output is no reason to leave a server half started.
-        table::print("Starting zookeeper ... ");
+        let report = |result: &str| table::print(&format!("Starting zookeeper ... {result}\n"));
         if let Some(pid) = self.running_pid() {
-            println!("already running as process {pid}.");
+            report(&format!("already running as process {pid}."));
             return ExitCode::FAILURE;
         }
-        match self.spawn() {
+        match with_spinner("starting the server", || self.spawn()) {
             Ok((Outcome::Ended(status), logged)) => {
-                println!("FAILED TO START");
+                report("FAILED TO START");
                 show_warnings(&logged);
                 let last = logged
                     .lines()
@@ -141,22 +141,22 @@ impl Daemon {
             }
             Ok((outcome, logged)) => {
                 if let Outcome::StillWaitingTo(goal) = outcome {
-                    println!("STILL STARTING");
+                    report("STILL STARTING");
                     eprintln!(
                         "zkfast: the server runs, but has yet to {goal}. It goes on trying; zkfast status tells when it serves."
                     );
                 } else {
-                    println!("STARTED");
+                    report("STARTED");
                 }
                 show_warnings(&logged);
                 eprintln!(
                     "Logging to {}",
                     std::path::absolute(&self.output_file).as_ref().unwrap_or(&self.output_file).display()
                 );
-                ExitCode::SUCCESS
+                if outcome == Outcome::Started { ExitCode::SUCCESS } else { strict(EXIT_CODE_WARNINGS) }
             }
             Err(error) => {
-                println!("SERVER DID NOT START");
+                report("SERVER DID NOT START");
                 eprintln!("zkfast: {error}");
                 ExitCode::FAILURE
             }
@@ -236,35 +236,46 @@ impl Daemon {
             eprintln!("zkfast: nothing was restarted: {}", supervisor::advice(pid, "restart"));
             return ExitCode::FAILURE;
         }
+        // If the server runs on, the start fails.
         let _ = self.stop();
         self.start()
     }
 
-    /// Stops the server and waits for its end. Always exit code 0, as scripts expect of `zkServer.sh stop`.
+    /// Stops the server and waits for its end. Exit code 1 if the server runs on, or may do so.
     pub fn stop(&self) -> ExitCode {
-        table::print("Stopping zookeeper ... ");
-        match (self.running_pid(), fs::read_to_string(&self.pid_file)) {
+        let report = |result: &str| table::print(&format!("Stopping zookeeper ... {result}\n"));
+        let recorded = fs::read_to_string(&self.pid_file);
+        let reason = if recorded.is_ok() { "stale file" } else { "could not find file" };
+        let not_found = format!("no zookeeper to stop ({reason} {})", self.pid_file.display());
+        let refuse = |cause: String| {
+            report(if is_apache_script() { &not_found } else { "FAILED TO STOP" });
+            eprintln!("zkfast: nothing was stopped: {cause}");
+            strict(1)
+        };
+        match self.running_pid() {
             // A server in the foreground is left to its supervisor.
-            (Some(pid), _) if !self.is_in_foreground(pid) => {
-                if let Err(error) = terminate(pid) {
+            Some(pid) if self.is_in_foreground(pid) => return refuse(supervisor::advice(pid, "stop")),
+            Some(pid) => {
+                if let Err(error) = with_spinner("stopping the server", || terminate(pid)) {
                     // Keep the PID file for the next attempt.
-                    println!("FAILED TO STOP");
+                    report("FAILED TO STOP");
                     eprintln!("zkfast: cannot stop process {pid}: {error}");
-                    return ExitCode::SUCCESS;
+                    return strict(1);
                 }
             }
-            (None, Ok(text)) => eprintln!(
-                "zkfast: nothing was stopped: '{}' in {} is no process of this server",
-                text.trim(),
-                self.pid_file.display()
-            ),
-            (running, recorded) => {
-                let reason = if recorded.is_ok() { "stale file" } else { "could not find file" };
-                println!("no zookeeper to stop ({reason} {})", self.pid_file.display());
-                if let Some(pid) = running {
-                    eprintln!("zkfast: nothing was stopped: {}", supervisor::advice(pid, "stop"));
+            None => {
+                if let Err(cause) = self.ensure_unused() {
+                    return refuse(cause);
                 }
-                return ExitCode::SUCCESS;
+                let Ok(text) = recorded else {
+                    report(&not_found);
+                    return ExitCode::SUCCESS;
+                };
+                eprintln!(
+                    "zkfast: nothing was stopped: '{}' in {} is no process of this server",
+                    text.trim(),
+                    self.pid_file.display()
+                );
             }
         }
         if let Err(error) = fs::remove_file(&self.pid_file)
@@ -272,8 +283,30 @@ impl Daemon {
         {
             eprintln!("zkfast: cannot remove {}: {error}", self.pid_file.display());
         }
-        println!("STOPPED");
+        report("STOPPED");
         ExitCode::SUCCESS
+    }
+
+    /// Fails if a server that [`Self::running_pid`] cannot find uses the data, or may do so: an Apache without
+    /// a PID file, or a server of another user, container or host.
+    fn ensure_unused(&self) -> Result<(), String> {
+        let dirs = DataDirs::new(&self.data_dir, self.data_log_dir.as_deref());
+        if let Some(occupant) = lock::Occupant::find(&Vec::from_iter(dirs.distinct())) {
+            return Err(format!("{}. Use its service manager or terminal to stop it.", occupant.describe()));
+        }
+        lock::refuse_other_host(&dirs.snapshots).map_err(|error| error.to_string())?;
+        let problem =
+            match File::open(dirs.snapshots.join(lock::LOCK_NAME)).map(|file| file.try_lock_shared()) {
+                Ok(Err(TryLockError::WouldBlock)) => "is in use by a process of another user or container",
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                    "is not readable, so its server may be running"
+                }
+                _ => return Ok(()),
+            };
+        Err(format!(
+            "{} {problem}. Run this command where the server runs, as its user or as root.",
+            dirs.snapshots.display()
+        ))
     }
 
     /// The PID of the server for this configuration. After a restart of the machine or container, the PID in the file may belong
@@ -335,6 +368,16 @@ impl Daemon {
     }
 }
 
+/// Whether the program runs as `zkServer.sh`, whose callers expect Apache's messages and exit codes.
+fn is_apache_script() -> bool {
+    Script::of_process() == Some(Script::Server)
+}
+
+/// The exit `code` for a result that Apache's `zkServer.sh` ends with 0.
+fn strict(code: u8) -> ExitCode {
+    if is_apache_script() { ExitCode::SUCCESS } else { ExitCode::from(code) }
+}
+
 /// The end of an output file, from `offset` at the earliest, unless logrotate has truncated the file.
 fn read_end(mut file: &File, offset: u64) -> io::Result<String> {
     let length = file.metadata()?.len();
@@ -351,6 +394,11 @@ fn terminate(raw_pid: i32) -> io::Result<()> {
     let Some(pid) = Pid::from_raw(raw_pid).filter(|_| raw_pid > 0) else { return Ok(()) };
     match kill_process(pid, Signal::TERM) {
         Err(rustix::io::Errno::SRCH) => return Ok(()),
+        Err(rustix::io::Errno::PERM) => {
+            return Err(io::Error::other(
+                "it belongs to another user. Run this command as that user or as root.",
+            ));
+        }
         sent => sent?,
     }
     // Polls, because some containers deny `pidfd_open`.

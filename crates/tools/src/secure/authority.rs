@@ -149,32 +149,33 @@ impl Authority {
     }
 
     /// Ensures that server `name` has a certificate for all `hosts`. A certificate that lacks some is
-    /// reissued, with its old names and the new ones.
+    /// reissued, with its old names and the new ones. Returns false if it lacks some and stays, because
+    /// another authority has issued it.
     pub(super) fn certify(
         &self,
         folder: &Folder,
         name: &str,
         hosts: &[String],
         days: u16,
-    ) -> Result<(), StartError> {
+    ) -> Result<bool, StartError> {
         let file = format!("{name}.pem");
         let old =
             fs::read(folder.0.join(&file)).ok().and_then(|text| CertificateDer::from_pem_slice(&text).ok());
         let named = old.as_deref().and_then(alternative_hosts).unwrap_or_default();
         let added: Vec<String> = hosts.iter().filter(|host| !named.contains(host)).cloned().collect();
         let Some(old) = old.filter(|_| !added.is_empty()) else {
-            return folder.read_or_create(&file, true, || self.issue(name, hosts, days)).map(drop);
+            return folder.read_or_create(&file, true, || self.issue(name, hosts, days)).map(|_| true);
         };
         let (path, list) = (folder.path(&file), added.join(", "));
         if memchr::memmem::find(&old, self.subject.as_bytes()).is_none() {
             eprintln!(
                 "kept {path}, which does not name {list}: it is of another authority. Remove it to get a new one"
             );
-            return Ok(());
+            return Ok(false);
         }
         folder.replace(&file, &self.issue(name, &[named, added].concat(), days)?)?;
         eprintln!("renewed {path}: added {list}. Copy it to its server, which needs no restart");
-        Ok(())
+        Ok(true)
     }
 
     /// A new key and its certificate for `CN=name`, in PEM. With `hosts` it is a server's certificate, which

@@ -7,19 +7,21 @@ mod authority;
 
 use crate::{
     arguments::SecureArguments,
+    files::EXIT_CODE_WARNINGS,
     installation::search::find_named_config,
+    status::spinner::with_spinner,
     text::{json, table},
 };
 use authority::{Authority, Folder};
 use rustls::pki_types::ServerName;
 use serde::Serialize;
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, ToSocketAddrs},
-    process::ExitCode,
+use std::{collections::BTreeSet, process::ExitCode};
+use zkfast_config::{
+    Config, StartError,
+    ensemble::HostPort,
+    zoo_cfg::{ip_literal, is_wildcard},
 };
-use zkfast_config::{Config, StartError, ensemble::HostPort, zoo_cfg::is_wildcard};
-use zkfast_host::{installation::scripts, text::shell_word};
+use zkfast_host::{installation::scripts, launch::address::look_up, text::shell_word};
 
 /// TLS is offered this far above the plain port, as 2281 is above 2181.
 const PORT_DISTANCE: u16 = 100;
@@ -35,6 +37,8 @@ struct TlsServer {
     /// The address on which the server accepts clients; `None` if it listens on all addresses.
     address: Option<String>,
     secure_port: u16,
+    /// The hosts of its `server` line that do not resolve, so that `hosts` lacks their addresses.
+    unresolved: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -52,7 +56,8 @@ struct ServerJson<'a> {
     config: String,
 }
 
-/// Creates the files for the servers of a zoo.cfg, and prints how to use them.
+/// Creates the files for the servers of a zoo.cfg, and prints how to use them. Exit code 3 if a certificate
+/// lacks a name or an address.
 pub(crate) fn run(arguments: &SecureArguments) -> Result<ExitCode, StartError> {
     let config = &find_named_config(arguments.config.as_deref(), arguments.config_file.as_deref())?;
     // The configuration may already enable TLS, and lack only the files that this command creates.
@@ -67,9 +72,17 @@ pub(crate) fn run(arguments: &SecureArguments) -> Result<ExitCode, StartError> {
     folder.read_or_create("trusted.pem", false, || {
         Ok(server_ca.certificate.clone() + &client_ca.certificate)
     })?;
-    let tls_servers = tls_servers(cfg, &arguments.name);
-    for TlsServer { name, hosts, .. } in &tls_servers {
-        server_ca.certify(&folder, name, hosts, arguments.days)?;
+    let tls_servers = with_spinner("resolving the host names", || tls_servers(cfg, &arguments.name));
+    let mut is_complete = true;
+    for TlsServer { name, hosts, unresolved, .. } in &tls_servers {
+        is_complete &= server_ca.certify(&folder, name, hosts, arguments.days)?;
+        for host in unresolved {
+            eprintln!(
+                "{host} does not resolve here. Its peers refuse it unless its certificate names its address, or the reverse DNS name of \
+                 that: run this again when it resolves, or add them with --name"
+            );
+            is_complete &= !arguments.name.is_empty();
+        }
     }
     let client = format!("{}.pem", arguments.client);
     folder.read_or_create(&client, true, || client_ca.issue(&arguments.client, &[], arguments.days))?;
@@ -88,7 +101,7 @@ pub(crate) fn run(arguments: &SecureArguments) -> Result<ExitCode, StartError> {
     };
     // Ignore a closed pipe: running the command again prints the instructions again.
     table::print(&text);
-    Ok(ExitCode::SUCCESS)
+    Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::from(EXIT_CODE_WARNINGS) })
 }
 
 fn tls_servers(cfg: &Config, more_names: &[String]) -> Vec<TlsServer> {
@@ -100,7 +113,8 @@ fn tls_servers(cfg: &Config, more_names: &[String]) -> Vec<TlsServer> {
         let mut seen = BTreeSet::new();
         let hosts = all.map(|host| normalized_host(host)).filter(|host| seen.insert(host.clone())).collect();
         let derived_port = port.filter(|port| *port != 0).and_then(|port| port.checked_add(PORT_DISTANCE));
-        TlsServer { name, hosts, address, secure_port: cfg.tls.port.or(derived_port).unwrap_or(2281) }
+        let secure_port = cfg.tls.port.or(derived_port).unwrap_or(2281);
+        TlsServer { name, hosts, address, secure_port, unresolved: Vec::new() }
     };
     let this_host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
     if cfg.ensemble.members.is_empty() {
@@ -124,42 +138,40 @@ fn tls_servers(cfg: &Config, more_names: &[String]) -> Vec<TlsServer> {
         let (address, port) =
             (client.map(|at| &at.host).or(common), client.map(|at| at.port).or(cfg.listen.port));
         let own: Vec<String> = own.collect();
-        let peer_names = own.iter().flat_map(|host| addresses_and_reverse_names(host)).collect();
+        let (mut peer_names, mut unresolved) = (Vec::new(), Vec::new());
+        for host in &own {
+            match addresses_and_reverse_names(host) {
+                Some(names) => peer_names.extend(names),
+                None => unresolved.push(host.clone()),
+            }
+        }
         let secure = member.secure.as_ref();
         let address = secure.map(|at| &at.host).or(address);
         let server = new_server(format!("server-{}", member.id), [own, peer_names].concat(), address, port);
-        TlsServer { secure_port: secure.map_or(server.secure_port, |at| at.port), ..server }
+        TlsServer { secure_port: secure.map_or(server.secure_port, |at| at.port), unresolved, ..server }
     });
     members.collect()
 }
 
 /// The further names that the certificate of `host` needs. A server that accepts a connection knows only the
 /// peer's IP address, and looks for that address or its reverse DNS name in the certificate.
-fn addresses_and_reverse_names(host: &str) -> Vec<String> {
-    let Ok(addresses) = (normalized_host(host), 0).to_socket_addrs() else {
-        eprintln!(
-            "{host} does not resolve here. Its peers refuse it unless its certificate names its address, or the reverse DNS name of \
-             that: run this again when it resolves, or add them with --name"
-        );
-        return Vec::new();
-    };
-    let addresses = addresses.map(|address| address.ip().to_canonical().to_string());
+/// `None` if `host` does not resolve.
+fn addresses_and_reverse_names(host: &str) -> Option<Vec<String>> {
+    let addresses =
+        look_up(&normalized_host(host), 0).ok()?.into_iter().map(|address| address.ip().to_string());
     let with_name = |address: String| [zkfast_sasl::canonical_host(&address), Some(address)];
-    addresses
-        .flat_map(with_name)
-        .flatten()
-        .filter(|name| ServerName::try_from(name.as_str()).is_ok())
-        .collect()
+    let names = addresses.flat_map(with_name).flatten();
+    Some(names.filter(|name| ServerName::try_from(name.as_str()).is_ok()).collect())
 }
 
 /// A host without brackets, zone and the root's dot; an address in its shortest form.
 fn normalized_host(host: &str) -> String {
     let host = host.split('%').next().unwrap_or_default().trim_matches(['[', ']', '.']);
-    host.parse::<IpAddr>().map_or_else(|_| host.to_ascii_lowercase(), |address| address.to_string())
+    ip_literal(host).map_or_else(|| host.to_ascii_lowercase(), |address| address.to_string())
 }
 
 fn server_lines(server: &TlsServer, cfg: &Config, folder: &Folder) -> String {
-    let TlsServer { name, hosts, address, secure_port } = server;
+    let TlsServer { name, hosts, address, secure_port, .. } = server;
     let [own, trusted, ca] =
         [&format!("{name}.pem"), "trusted.pem", "ca.pem"].map(|file| escape_property(&folder.path(file)));
     let address =
