@@ -7,7 +7,9 @@ use super::{
     content::{Answer, HandlerResult, json, json_error, plain_text, text},
     edit, export, feed,
     guard::{HttpCall, HttpCaller},
-    handover, listings, origin, page,
+    handover, listings, origin,
+    output::prometheus::{self, MetricNames},
+    page,
     query::Query,
     route::{CallerCheck, Route},
     seats::{EvictionPriority, HttpConnections},
@@ -230,9 +232,12 @@ async fn run_handler(route: Route<'_>, call: HttpCall<'_>, path: &str, body: Inc
     let HttpCall { service, query, .. } = call;
     let commands = &service.cfg.admin.commands;
     Ok(match route {
-        Route::Metrics => match service.metrics(query.get("names") == Some("prometheus")).await {
-            Ok(page) => text(StatusCode::OK, crate::output::prometheus::CONTENT_TYPE, page),
-            Err(error) => plain_text(StatusCode::SERVICE_UNAVAILABLE, &format!("{error}\n")),
+        Route::Metrics => match MetricNames::parse(query.get("names")) {
+            Ok(names) => match service.metrics(names).await {
+                Ok(page) => text(StatusCode::OK, prometheus::CONTENT_TYPE, page),
+                Err(error) => plain_text(StatusCode::SERVICE_UNAVAILABLE, &format!("{error}\n")),
+            },
+            Err(message) => plain_text(StatusCode::BAD_REQUEST, message),
         },
         Route::Liveness => liveness(call),
         Route::Readiness => match service.setup.registry.session_obstacle() {

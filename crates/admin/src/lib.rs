@@ -303,8 +303,8 @@ impl Service {
     }
 
     /// The metrics for Prometheus.
-    async fn metrics(&self, is_conventional: bool) -> Result<String, String> {
-        Ok(prometheus::page(&catalog::all(&self.status(Word::Mntr).await?), is_conventional))
+    async fn metrics(&self, names: prometheus::MetricNames) -> Result<String, String> {
+        Ok(prometheus::page(&catalog::all(&self.status(Word::Mntr).await?), names))
     }
 
     /// The status snapshot for the four-letter command `word`.

@@ -9,6 +9,7 @@ mod backup_time;
 mod browser;
 mod callers;
 mod console;
+mod counter_names;
 mod details;
 mod half_close;
 mod https;

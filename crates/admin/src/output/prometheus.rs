@@ -2,6 +2,7 @@
 //!
 //! Prometheus' linter rejects some of these names, because counters should end in `_total`, but existing dashboards and alerts
 //! depend on them. New deployments can opt into names and units that follow Prometheus conventions.
+//! [`MetricNames`] lists the choices.
 
 use super::catalog::{Measure, Metric, QUANTILES, Value, meaning};
 use std::{borrow::Cow, collections::BTreeMap, fmt::Write};
@@ -9,8 +10,34 @@ use std::{borrow::Cow, collections::BTreeMap, fmt::Write};
 /// The HTTP content type.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
+/// The names on the page, which the query parameter `names` selects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MetricNames {
+    /// Those of Apache up to 3.9.
+    Apache,
+    /// The same, and each counter again with `_total`, which Apache 3.10 appends. The names without it stay,
+    /// because the rules and the dashboard in `monitoring/` use them.
+    Apache310,
+    /// Those of Prometheus's conventions.
+    Conventional,
+}
+
+impl MetricNames {
+    /// Reads the value of `names`. The error lists the valid values.
+    pub(crate) fn parse(value: Option<&str>) -> Result<Self, &'static str> {
+        match value {
+            None => Ok(Self::Apache),
+            Some("apache-3.10") => Ok(Self::Apache310),
+            Some("prometheus") => Ok(Self::Conventional),
+            Some(_) => {
+                Err("names must be apache-3.10 or prometheus. Leave it out for the names of Apache 3.9.\n")
+            }
+        }
+    }
+}
+
 /// Renders the page. Text metrics, such as the role, become the labels of `server_info`.
-pub fn page(metrics: &[Metric], is_conventional: bool) -> String {
+pub fn page(metrics: &[Metric], names: MetricNames) -> String {
     let mut out = String::with_capacity(16_384);
     let mut info_labels = Vec::new();
     // Samples with the same name must be adjacent.
@@ -33,13 +60,17 @@ pub fn page(metrics: &[Metric], is_conventional: bool) -> String {
             Measure::Summary(_) => "histogram",
         };
         let meaning = meaning(name).unwrap_or(name);
-        let (name, meaning, divisor) = match is_conventional {
-            true => conventional(name, meaning, kind),
-            false => (name.into(), meaning.into(), 1.0),
+        let (name, meaning, divisor) = match names {
+            MetricNames::Conventional => conventional(name, meaning, kind),
+            MetricNames::Apache | MetricNames::Apache310 => (name.into(), meaning.into(), 1.0),
         };
-        head(&mut out, &name, &meaning, kind);
-        for metric in metrics {
-            put_metric(&mut out, &name, divisor, metric);
+        let has_alias = names == MetricNames::Apache310 && kind == "counter" && !name.ends_with("_total");
+        let alias = has_alias.then(|| format!("{name}_total"));
+        for name in std::iter::once(&*name).chain(alias.as_deref()) {
+            head(&mut out, name, &meaning, kind);
+            for metric in &metrics {
+                put_metric(&mut out, name, divisor, metric);
+            }
         }
     }
     out
@@ -166,7 +197,7 @@ mod tests {
     /// O105. Danger: samples of one name stand apart, or a user's text ends a label: Prometheus refuses the whole page.
     #[test]
     fn a_page_is_well_formed() {
-        let page = page(&catalog::all(&full_status()), false);
+        let page = page(&catalog::all(&full_status()), MetricNames::Apache310);
         assert!(page.contains("\nquota_bytes_usage_per_namespace{key=\"a\"} 70\n"), "{page}");
         assert!(page.contains("{key=\"b\\\"\\\\\\n\"} 70\n"), "{page}");
         assert!(page.contains("\nlearner_handler_qp_time_ms{key=\"3\",quantile=\"0.99\"} 0\n"), "{page}");

@@ -275,7 +275,7 @@ fn disk_fault_is_shown_until_it_is_cleared() {
         registry.set_disk_fault(fault);
         let status = registry.status(Word::Srvr);
         let reply = render(Word::Srvr, &status, &Whitelist::parse(None, false));
-        let page = prometheus::page(&catalog::all(&status), false);
+        let page = prometheus::page(&catalog::all(&status), prometheus::MetricNames::Apache);
         let raised = page.lines().filter(|line| line.starts_with("cannot_lead") && line.ends_with(" 1"));
         let shown = sentences(&Obstacle::all_in(&reply, ServerId(0))).into_iter().map(|(_, text)| text);
         raised.map(str::to_owned).chain(shown).collect::<Vec<_>>()
