@@ -2,6 +2,7 @@
 
 use crate::{
     arguments::CheckArguments,
+    files::output::Printer,
     launch::daemon::Daemon,
     text::{json, table},
 };
@@ -20,7 +21,11 @@ pub(crate) fn run(arguments: &CheckArguments, config: &Path) -> ExitCode {
     let find_server = |data_dir: &Path, environment: &Environment| {
         Daemon::new(config.to_owned(), server.options(), data_dir.to_owned(), None, environment).facts()
     };
-    let (mut values, findings) = check::examine(&server, config, arguments.production, &find_server);
+    let mut printer = Printer::new(arguments.format);
+    let on_stage = |name| printer.stage(name, None);
+    let (mut values, findings) =
+        check::examine(&server, config, arguments.production, &find_server, &on_stage);
+    printer.end_bar();
     values.retain(|value| arguments.all || !value.is_minor);
     let render = if arguments.format.is_json() { as_json } else { as_text };
     table::print(&render(&values, &findings));
@@ -50,7 +55,7 @@ fn as_text(values: &[EffectiveValue], findings: &[Diagnosis]) -> String {
         // Consecutive findings with the same fix print it once.
         let is_shared = findings.get(index + 1).is_some_and(|next| next.fix == *fix);
         if !fix.is_empty() && !is_shared {
-            rows.push([String::new(), String::new(), format!("Cure: {}", printable(fix))]);
+            rows.push([String::new(), String::new(), format!("Fix: {}", printable(fix))]);
         }
     }
     let count =

@@ -4,6 +4,7 @@
 mod cases;
 mod probes;
 mod random_settings;
+mod releases;
 
 use std::{fs, path::PathBuf, process::Command};
 use support::{

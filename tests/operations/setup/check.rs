@@ -275,7 +275,7 @@ fn check_shows_the_values_in_force_and_changes_nothing() {
     site.run(1, "zkfast start zoo.cfg; zkfast check --all zoo.cfg")
         .expect(0, &["the server runs as process", "cnxTimeout"]);
     site.run(1, "echo forceSync=no >> zoo.cfg; zkfast check --strict zoo.cfg")
-        .expect(1, &["Cure: Remove forceSync=no."]);
+        .expect(1, &["Fix: Remove forceSync=no."]);
     site.run(1, "echo tickTime=2s >> zoo.cfg; zkfast check zoo.cfg")
         .expect(1, &["zoo.cfg:5: tickTime=2s", "1 error, 0 warnings"]);
 }

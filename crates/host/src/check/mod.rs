@@ -65,29 +65,37 @@ pub struct DaemonFacts {
 /// Finds the server of a `dataDir`, in an environment.
 type FindServer<'a> = &'a dyn Fn(&Path, &Environment) -> DaemonFacts;
 
-/// The effective settings of `config`, and all findings. Takes over the process's logger.
+/// The effective settings of `config`, and all findings. Takes over the process's logger. `on_stage` gets the
+/// name of each stage that can take long, when it begins.
 pub fn examine(
     arguments: &Arguments,
     config: &Path,
     is_production: bool,
     find_server: FindServer<'_>,
+    on_stage: &dyn Fn(&'static str),
 ) -> (Vec<EffectiveValue>, Vec<Diagnosis>) {
     if let Some(service) = SystemdService::of(config) {
         return match service.launch(config, arguments) {
-            Ok((environment, arguments)) => {
-                examine_in(&environment, &arguments, config, Some(&service), is_production, find_server)
-            }
+            Ok((environment, arguments)) => examine_in(
+                &environment,
+                &arguments,
+                config,
+                Some(&service),
+                is_production,
+                find_server,
+                on_stage,
+            ),
             Err(finding) => (Vec::new(), vec![finding]),
         };
     }
     let mut environment = scripts::environment(config);
     let Some(translation) = container::translate(&environment) else {
-        return examine_in(&environment, arguments, config, None, is_production, find_server);
+        return examine_in(&environment, arguments, config, None, is_production, find_server, on_stage);
     };
     // `docker exec` and `kubectl exec` bypass the entry point, which passes these flags to the server.
     environment.set("ZKFAST_DEFAULT_FLAGS", translation.default_flags().into());
     let (mut values, mut findings) =
-        examine_in(&environment, arguments, config, None, is_production, find_server);
+        examine_in(&environment, arguments, config, None, is_production, find_server, on_stage);
     if translation.file.canonicalize().ok() == config.canonicalize().ok() {
         translation.name_origins(&mut values);
     }
@@ -105,7 +113,9 @@ fn examine_in(
     service: Option<&SystemdService>,
     is_production: bool,
     find_server: FindServer<'_>,
+    on_stage: &dyn Fn(&'static str),
 ) -> (Vec<EffectiveValue>, Vec<Diagnosis>) {
+    on_stage("reading the configuration");
     let flags = JavaFlags::of(environment);
     let without_role = match Config::read(config, &flags, arguments.data_dir.as_deref()) {
         Ok(cfg) => cfg,
@@ -127,12 +137,14 @@ fn examine_in(
     if let Err(error) = kerberos::prepare_environment(&cfg) {
         return (Vec::new(), vec![Diagnosis::refusal("logins", error)]);
     }
+    on_stage("resolving the host names");
     let hosts = Hosts::resolve(&cfg, RESOLVER_TIMEOUT);
     let warnings = flags.warnings().iter().chain(&cfg.warnings);
     let mut findings: Vec<_> = warnings.map(|warning| Diagnosis::warning("zoo.cfg", warning, "")).collect();
     findings.extend(ignored_flags(&flags).iter().map(|what| Diagnosis::warning("environment", what, "")));
     findings.extend(hosts.check_myid(&cfg));
     findings.extend(hosts.check_names(&cfg));
+    on_stage("examining this host");
     let daemon = find_server(&cfg.data_dir, environment);
     let running = daemon.running;
     let apache = RunningApache::find(config, options.as_ref().ok(), running);
@@ -171,7 +183,9 @@ fn examine_in(
         }
     }
     let (certificates, security) = certificates::examine(&cfg);
+    on_stage("connecting to the other members");
     findings.extend(hosts.check_peers(&cfg, &security));
+    on_stage("examining the disks");
     let occupant = Occupant::find(&Vec::from_iter(data::dirs(&cfg).distinct()));
     let holds_client_port = apache.as_ref().is_some_and(|apache| apache.holds_client_port);
     findings.extend(occupant.iter().map(|occupant| data::occupied(occupant, holds_client_port)));
@@ -185,6 +199,7 @@ fn examine_in(
     findings.extend(disk::examine(&cfg, occupant.is_none()));
     findings.extend(data::newer_members(&cfg).or_else(|| data::copy_of_member(&cfg)));
     findings.extend(data::read_only_files(&cfg));
+    on_stage("reading the data");
     findings.extend(match &apache {
         Some(apache) => switch_data::examine(&cfg, apache),
         None => data::start_findings(&cfg, data::forecast_start(&cfg, &mut |_| {}), running.is_some()),
@@ -205,6 +220,7 @@ fn examine_in(
         let is_purged = purges_by_default || cfg.purging.interval.is_some();
         findings.extend(production::examine(&cfg, &security, is_purged));
     }
+    on_stage("querying the running server");
     running::merge_server_findings(&mut findings, &cfg.data_dir);
     (values, findings)
 }

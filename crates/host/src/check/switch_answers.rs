@@ -73,7 +73,7 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
         "sends the events that a client missed while disconnected without READ permission, but zkfast withholds them",
     ),
     (
-        Before("3.9.7"),
+        Before("3.8.8 3.9.7"),
         PROTECTED,
         "can judge a write that follows a pending setACL by the old ACL, but zkfast uses the new one",
     ),
@@ -123,13 +123,13 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
          create flags in a multi, or a malformed quota",
     ),
     (
-        Since("3.9.7"),
+        Since("3.8.8 3.9.7"),
         Requests("To keep the limits, set multiRead.maxOps=1000 and multiRead.maxResponseBytes=67108864."),
         "limits a multiRead to 1,000 operations and 64 MiB, but zkfast only with multiRead.maxOps and \
          multiRead.maxResponseBytes",
     ),
     (
-        Before("3.9.7"),
+        Before("3.8.8 3.9.7"),
         Znodes("with a malformed quota", has_malformed_quota),
         "fails the writes under a malformed quota (from 3.7 on, with enforceQuota), but zkfast ignores \
          that quota",
@@ -160,7 +160,7 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
         "lets a sequence counter overflow, but zkfast then refuses sequential creates",
     ),
     (
-        Before("3.9.7"),
+        Before("3.8.8 3.9.7"),
         Znodes("deeper than 2,000 levels", |_, node| {
             node.path().len() > 2 * LEVELS_MAX && node.path().matches('/').count() > LEVELS_MAX
         }),
@@ -175,7 +175,7 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
          not (ZOOKEEPER-4753)",
     ),
     (
-        Before("3.9.7"),
+        Before("3.8.8 3.9.7"),
         Settings("If a client sets an authorization id, name its own identity in the ACLs.", |cfg| {
             cfg.sasl.has_scheme
         }),
@@ -209,6 +209,16 @@ const DIFFERENCES: &[(Versions, Cause, &str)] = &[
             cfg.data_dir != cfg.data_log_dir
         }),
         "swaps the two sizes in the reply to dirs, but zkfast does not (ZOOKEEPER-4730)",
+    ),
+    (
+        Since("3.10.0"),
+        Settings(
+            "If your alerts or dashboards use those names, add params: {names: [apache-3.10]} to the scrape job, \
+             so that it requests /metrics?names=apache-3.10. Apache ignores that parameter.",
+            |cfg| cfg.admin.metrics.is_some() || cfg.admin.secure_metrics.is_some(),
+        ),
+        "appends _total to the names of its Prometheus counters, but zkfast only on request, so alerts on those \
+         names would never fire",
     ),
     (
         All,

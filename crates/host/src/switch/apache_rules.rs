@@ -58,7 +58,7 @@ const LATER_KEYS: &[(&str, &str)] = &[
     ("admin.snapshot.enabled", "3.9.0"),
     ("usexforwardedfor", "3.9.3"),
     ("clientHostnameVerification", "3.9.4"),
-    ("multiRead.", "3.9.7"),
+    ("multiRead.", "3.8.8 3.9.7"),
     ("client.keyStore.", "3.10.0"),
     ("server.trustStore.", "3.10.0"),
     ("metricsProvider.httpsPort", "3.10.0"),

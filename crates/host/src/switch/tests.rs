@@ -182,6 +182,15 @@ fn separate_stores_count_from_3_10() {
     }
 }
 
+/// Danger: a limit that Apache 3.8.8 obeys is reported as new.
+#[test]
+fn multi_read_limits_count_from_3_8_8() {
+    let host = Host::new("multiRead.maxOps=5", "multiRead.maxOps=5");
+    let is_reported =
+        |version| host.changes("", version).iter().any(|change| change.what.contains("multiRead"));
+    assert_eq!(["3.8.7", "3.8.8", "3.9.6", "3.9.7"].map(is_reported), [true, false, true, false]);
+}
+
 /// Danger: zkfast obeys a setting that Apache has always ignored, and then accepts writes that Apache
 /// cannot load.
 #[test]
