@@ -17,6 +17,9 @@ use anyhow::{Context, bail, ensure};
 use clap::{Args, Parser, Subcommand};
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
+/// The servers of a generated load without `--hosts`. A replay has no default.
+const DEFAULT_HOSTS: &str = "127.0.0.1:2181";
+
 /// A load generator for servers that speak the ZooKeeper protocol
 #[derive(Debug, Parser)]
 #[command(
@@ -25,7 +28,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
     args_conflicts_with_subcommands = true,
     max_term_width = 110,
     after_help = "The exit code is 0 if all is well, 1 if --verify or a budget failed, nothing succeeded or the server was gone at \
-                  the end, 2 if it could not be done."
+                  the end, 2 if it could not be done, 3 if a replay has lacked a part of its log."
 )]
 pub struct Invocation {
     /// `None` for a plain run.
@@ -80,7 +83,7 @@ pub struct SearchArgs {
     /// What to load; rates are taken as proportions. Without one: setData.
     #[command(flatten)]
     pub run: RunArgs,
-    /// Replay this data directory or backup at each rate
+    /// Replay this data directory or backup at each rate; needs --hosts
     #[arg(long, value_name = "SOURCE", help_heading = "Replay", conflicts_with_all = [
         "writes", "reads", "rate", "mix", "poisson", "closed", "in_flight", "value", "znodes", "keys", "depth",
         "multi_parts", "list_children", "duration", "warmup", "drain", "cores", "seed",
@@ -106,9 +109,9 @@ pub struct ReplayArgs {
     /// A dataDir of Apache ZooKeeper or zkfast, or a zkfast backup; it is only read
     #[arg(value_name = "SOURCE")]
     pub(crate) replay: PathBuf,
-    /// Servers, as in a ZooKeeper connect string: host:port,host:port/chroot
-    #[arg(long, default_value = "127.0.0.1:2181", value_name = "HOSTS")]
-    hosts: String,
+    /// The test servers, as in a ZooKeeper connect string: host:port,host:port/chroot. Required
+    #[arg(long, value_name = "HOSTS")]
+    hosts: Option<String>,
     #[command(flatten)]
     pub(crate) source: SourceArgs,
     /// A multiple of the recorded pace, such as 40; or max, as fast as the order of the writes allows
@@ -184,7 +187,7 @@ pub struct ScenarioArgs {
     /// Which; without one, all are listed
     pub name: Option<String>,
     /// Servers, as in a ZooKeeper connect string
-    #[arg(long, default_value = "127.0.0.1:2181", value_name = "HOSTS")]
+    #[arg(long, default_value = DEFAULT_HOSTS, value_name = "HOSTS")]
     pub hosts: String,
     /// Sessions, where the scenario leaves it open
     #[arg(long, short = 'c', value_name = "N", value_parser = count)]
@@ -233,9 +236,9 @@ pub struct CompareArgs {
 /// What to load, how and for how long.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
-    /// Servers, as in a ZooKeeper connect string: host:port,host:port/chroot
-    #[arg(long, default_value = "127.0.0.1:2181", value_name = "HOSTS")]
-    pub hosts: String,
+    /// Servers, as in a ZooKeeper connect string: host:port,host:port/chroot [default: 127.0.0.1:2181]
+    #[arg(long, value_name = "HOSTS")]
+    pub hosts: Option<String>,
     /// setData at this rate, such as 50k/s
     #[arg(long, value_name = "RATE", value_parser = rate, help_heading = "Load")]
     pub writes: Option<f64>,
@@ -338,7 +341,8 @@ const CORES_LIMIT: usize = 256;
 impl RunArgs {
     /// Validates the arguments, resolves the servers' names, and returns the settings of the run.
     pub fn settings(&self) -> anyhow::Result<Settings> {
-        let hosts = Arc::new(Hosts::parse(&self.hosts)?.secured(&self.access)?);
+        let hosts =
+            Arc::new(Hosts::parse(self.hosts.as_deref().unwrap_or(DEFAULT_HOSTS))?.secured(&self.access)?);
         ensure!(
             (1..=CONNECTIONS_LIMIT).contains(&self.connections),
             "--connections lies between 1 and {CONNECTIONS_LIMIT}"
@@ -390,6 +394,11 @@ impl RunArgs {
 
     /// The settings of a replay, which has no warm-up and lasts as long as its log.
     pub fn replay_settings(&self) -> anyhow::Result<Settings> {
+        ensure!(
+            self.hosts.is_some(),
+            "a replay needs --hosts, because the server on this host may be the one that has written the log. \
+             Nothing was sent. Add --hosts HOST:PORT with the address of a test server"
+        );
         let duration = Duration::from_secs(u32::MAX.into());
         Self { closed: true, warmup: Duration::ZERO, duration, ..self.clone() }.settings()
     }

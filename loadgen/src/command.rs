@@ -1,5 +1,5 @@
 //! Runs the command line and writes its results. The exit code is 0 on success, 1 if a check or a budget has
-//! failed, and 2 if the run could not be done.
+//! failed, 2 if the run could not be done, and 3 if a replay has lacked a part of its log.
 
 use crate::{
     args::{Command, CompareArgs, Invocation, ReplayArgs, RunArgs, ScenarioArgs, SearchArgs, SourceArgs},
@@ -29,6 +29,8 @@ use std::{
 
 /// A server can absorb a replay that is shorter than this in its queues.
 const BURST_SECONDS: f64 = 5.0;
+/// As for zkfast's commands that did only a part.
+const EXIT_CODE_PARTIAL: u8 = 3;
 /// The shell's convention: 128 + SIGINT.
 const EXIT_CODE_INTERRUPTED: i32 = 130;
 
@@ -36,12 +38,20 @@ const EXIT_CODE_INTERRUPTED: i32 = 130;
 pub fn invoke(line: Invocation) -> anyhow::Result<ExitCode> {
     let has_passed = match line.command {
         None => run_once(&line.run)?,
-        Some(Command::FindMax(arguments)) => find_max_rate(*arguments)?,
+        Some(Command::FindMax(arguments)) => return find_max_rate(*arguments),
         Some(Command::Scenario(arguments)) => run_scenario(&arguments)?,
-        Some(Command::Replay(arguments)) => replay(&arguments)?,
+        Some(Command::Replay(arguments)) => return replay(&arguments),
         Some(Command::Compare(arguments)) => compare_runs(&arguments)?,
     };
-    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::from(1) })
+    Ok(exit_code(has_passed, false))
+}
+
+fn exit_code(has_passed: bool, is_partial: bool) -> ExitCode {
+    match (has_passed, is_partial) {
+        (false, _) => ExitCode::FAILURE,
+        (true, true) => ExitCode::from(EXIT_CODE_PARTIAL),
+        (true, false) => ExitCode::SUCCESS,
+    }
 }
 
 /// Set by the first Ctrl-C, which ends the run with the results so far; the second ends the process.
@@ -76,7 +86,7 @@ fn run_once(arguments: &RunArgs) -> anyhow::Result<bool> {
     conclude(arguments, &outcome, &Report::new(&settings, &outcome))
 }
 
-fn replay(arguments: &ReplayArgs) -> anyhow::Result<bool> {
+fn replay(arguments: &ReplayArgs) -> anyhow::Result<ExitCode> {
     let (run, speed, stop) = (arguments.run(), arguments.speed.0, stop_on_signals()?);
     let settings = run.replay_settings()?;
     check_outputs([&run.json, &run.html])?;
@@ -86,7 +96,8 @@ fn replay(arguments: &ReplayArgs) -> anyhow::Result<bool> {
     let (outcome, report) = recording.run(&settings, speed, &stop, &mut live)?;
     live.clear_bar();
     // Every replayed write succeeded in the source, so any failure fails the replay.
-    Ok(conclude(&run, &outcome, &report)? && report.total.failed == 0)
+    let has_passed = conclude(&run, &outcome, &report)? && report.total.failed == 0;
+    Ok(exit_code(has_passed, recording.has_gaps() || outcome.interrupted))
 }
 
 fn open_recording(
@@ -131,7 +142,7 @@ fn conclude(arguments: &RunArgs, outcome: &Outcome, report: &Report) -> anyhow::
     Ok(has_passed && failed.is_empty() && outcome.errors.is_empty())
 }
 
-fn find_max_rate(mut arguments: SearchArgs) -> anyhow::Result<bool> {
+fn find_max_rate(mut arguments: SearchArgs) -> anyhow::Result<ExitCode> {
     ensure!(!arguments.run.closed, "find-max looks for a rate; a closed loop has none");
     let (quantile, limit) = match (arguments.p50, arguments.p99, arguments.p999) {
         (Some(limit), _, _) => (0.5, limit),
@@ -190,7 +201,7 @@ fn find_max_rate(mut arguments: SearchArgs) -> anyhow::Result<bool> {
     }
     let highest_held = steps.iter().rfind(|step| step.verdict == Verdict::Holds);
     let mut text = find_max::show(&steps, objective);
-    if let Some((recording, highest_held)) = recording.zip(highest_held) {
+    if let Some((recording, highest_held)) = recording.as_ref().zip(highest_held) {
         let speed = three_digits(highest_held.rate / recording.rate());
         text += &format!("the server holds {speed} times the recorded pace of {}", recording.description());
         if highest_held.report.seconds < BURST_SECONDS {
@@ -205,7 +216,8 @@ fn find_max_rate(mut arguments: SearchArgs) -> anyhow::Result<bool> {
         run::remove_znodes(&settings)?;
     }
     printed?;
-    Ok(highest_held.is_some() && find_max::bounded_by_generator(&steps).is_none())
+    let has_passed = highest_held.is_some() && find_max::bounded_by_generator(&steps).is_none();
+    Ok(exit_code(has_passed, recording.as_ref().is_some_and(Recording::has_gaps)))
 }
 
 /// A server can absorb a short log in its queues and meet the objective at any rate. So a step that holds

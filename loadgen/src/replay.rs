@@ -126,6 +126,11 @@ impl Recording {
         own_server::refuse(settings, &self.source.path, dirs, self.period.last)
     }
 
+    /// Whether a log may be missing between the source's other logs.
+    pub(crate) fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
     /// The length of the period at the recorded pace.
     pub(crate) fn seconds(&self) -> f64 {
         self.period.seconds()

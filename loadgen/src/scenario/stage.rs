@@ -44,7 +44,7 @@ pub(super) fn plain_run(
 ) -> anyhow::Result<Report> {
     let words = std::iter::once("loadgen").chain(line.split(' '));
     let mut parsed = Invocation::try_parse_from(words)?.run;
-    parsed.hosts.clone_from(&arguments.hosts);
+    parsed.hosts = Some(arguments.hosts.clone());
     parsed.access.clone_from(&arguments.access);
     parsed.duration = arguments.duration;
     parsed.warmup = arguments.warmup;

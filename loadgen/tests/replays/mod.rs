@@ -105,6 +105,16 @@ fn unusable_sources_are_refused_before_anything_is_sent() {
     assert_eq!(fake.requests.load(std::sync::atomic::Ordering::Relaxed), 0);
 }
 
+/// Danger: a replay on a production host writes to that host's server. The source does not exist, so a program
+/// that lacks the refusal sends nothing either.
+#[test]
+fn replay_without_hosts_is_refused() {
+    let home = tempfile::tempdir().unwrap();
+    for words in ["replay absent", "find-max --p99 1s --replay absent"] {
+        check(home.path(), words, 2, &["a replay needs --hosts", "Nothing was sent"]);
+    }
+}
+
 /// Danger: a log is missing, and the report reads like that of the whole history.
 #[test]
 fn possible_gap_between_logs_is_reported() {
@@ -116,7 +126,7 @@ fn possible_gap_between_logs_is_reported() {
     fs::write(files.join("log.1"), [header, rounds[0]].concat()).unwrap();
     fs::write(files.join("log.c9"), [header, rounds[2]].concat()).unwrap();
     let words = format!("replay data --hosts {} --speed max -q", fake.address);
-    check(home.path(), &words, 0, &["there is no transaction between 0x64 and 0xc9"]);
+    check(home.path(), &words, 3, &["there is no transaction between 0x64 and 0xc9"]);
 }
 
 /// Danger: the log, its paths or its sessions pile up in memory. `ZKFAST_REPLAY_MEGABYTES` is the size of the
