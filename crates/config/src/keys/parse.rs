@@ -16,6 +16,15 @@ pub(super) fn text(reader: &KeyReader, key: &str) -> Option<String> {
     reader.text(key).map(str::to_owned)
 }
 
+/// Reads a host. An IPv6 address loses its brackets, as it does in a `server` line.
+pub(super) fn bare_host(reader: &KeyReader, key: &str) -> Option<String> {
+    reader.non_empty(key).map(|host| without_brackets(host).to_owned())
+}
+
+pub(super) fn without_brackets(host: &str) -> &str {
+    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+}
+
 pub(super) fn text_or(reader: &KeyReader, key: &str, default: &str) -> String {
     reader.text(key).unwrap_or(default).to_owned()
 }

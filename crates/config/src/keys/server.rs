@@ -1,6 +1,8 @@
 //! The keys of the client port, of sessions and of the tree. `row.rs` explains the syntax of `rows!`.
 
-use super::parse::{Checked, boolean, count, int, long, number, or_refuse, or_warn, port};
+use super::parse::{
+    Checked, bare_host, boolean, count, int, long, number, or_refuse, or_warn, port, without_brackets,
+};
 use super::row::{EITHER, FILE, FLAG, KeyReader, rows};
 use super::{
     client_limits::{self, MultiReadLimits},
@@ -224,15 +226,6 @@ fn memory_limit(reader: &KeyReader, key: &str) -> MemoryLimit {
         as_written @ MemoryLimit::Configured(_) => as_written,
         other => reader.record(key, other),
     }
-}
-
-/// Reads a host. An IPv6 address loses its brackets, as it does in a `server` line.
-pub(super) fn bare_host(reader: &KeyReader, key: &str) -> Option<String> {
-    reader.non_empty(key).map(|host| without_brackets(host).to_owned())
-}
-
-fn without_brackets(host: &str) -> &str {
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
 /// Parses `host` as an IP address, with or without brackets; `None` for a host name or an address with a

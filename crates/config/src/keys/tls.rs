@@ -1,9 +1,11 @@
 //! The keys of TLS for clients (rows A7, A24, O10, O61, O64, O66): ports, the server certificate and client
 //! authentication. The files that they name are not read here. `row.rs` explains the syntax of `rows!`.
 
-use super::parse::{Checked, boolean, int, non_empty, one_of, or_refuse, port, suggested_boolean, text_or};
+use super::parse::{
+    Checked, bare_host, boolean, int, non_empty, one_of, or_refuse, port, suggested_boolean, text_or,
+};
 use super::row::{ConfigKey, EITHER, FILE, FLAG, KeyReader, KeyScope, rows};
-use super::{Way, sasl::PROVIDERS, server::bare_host};
+use super::{Way, sasl::PROVIDERS};
 use crate::{ConfigError, sources::settings::Settings};
 use std::{fmt, path::PathBuf};
 use zkfast_wire::Ensemble;
