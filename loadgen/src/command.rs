@@ -263,7 +263,7 @@ fn compare_runs(arguments: &CompareArgs) -> anyhow::Result<bool> {
     for run in &failed_runs {
         print_note(&format!("loadgen: nothing to compare: {run}"));
     }
-    if !failed_runs.is_empty() && !arguments.fail_if.is_empty() {
+    if !failed_runs.is_empty() {
         return Ok(false);
     }
     compare::ensure_enough_runs((before.len(), after.len()), &arguments.fail_if, arguments.by_blocks)?;

@@ -52,6 +52,10 @@ fn speed_and_period_are_those_asked_for() {
     let fastest = report(home, "b");
     assert_eq!((fastest.total.succeeded, fastest.total.failed), (5 * ROUND, 0));
     check(home, "compare a b", 0, &["p99", "the loads differ in mix"]);
+    let mut unanswered = fastest;
+    unanswered.total.succeeded = 0;
+    fs::write(home.join("c"), serde_json::to_vec(&unanswered).unwrap()).unwrap();
+    check(home, "compare a c", 1, &["nothing to compare"]);
 
     // No server reaches the second rate, although each answer comes in time.
     for rate in [3000.0, 1e7] {
