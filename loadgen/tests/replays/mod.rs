@@ -109,8 +109,8 @@ fn unusable_sources_are_refused_before_anything_is_sent() {
     assert_eq!(fake.requests.load(std::sync::atomic::Ordering::Relaxed), 0);
 }
 
-/// Danger: a replay on a production host writes to that host's server. The source does not exist, so a program
-/// that lacks the refusal sends nothing either.
+/// Danger: a replay on a production host writes to that host's server. The source does not exist, so a
+/// program that lacks the refusal sends nothing either.
 #[test]
 fn replay_without_hosts_is_refused() {
     let home = tempfile::tempdir().unwrap();

@@ -66,7 +66,8 @@ install_staged zoo.cfg "$config"
 "#;
 
 /// Runs `zkfast $verb`. Its output is captured on the host, because a write to a dropped ssh connection could
-/// end `restart` between its stop and its start. The rollout itself waits for a server that is still starting.
+/// end `restart` between its stop and its start. The rollout itself waits for a server that is still
+/// starting.
 const RUN_VERB: &str = r#"
 output=$("$program" "$verb" $options "$config" 2>&1) && exit
 case $output in

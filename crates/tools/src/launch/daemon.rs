@@ -287,8 +287,8 @@ impl Daemon {
         ExitCode::SUCCESS
     }
 
-    /// Fails if a server that [`Self::running_pid`] cannot find uses the data, or may do so: an Apache without
-    /// a PID file, or a server of another user, container or host.
+    /// Fails if a server that [`Self::running_pid`] cannot find uses the data, or may do so: an Apache
+    /// without a PID file, or a server of another user, container or host.
     fn ensure_unused(&self) -> Result<(), String> {
         let dirs = DataDirs::new(&self.data_dir, self.data_log_dir.as_deref());
         if let Some(occupant) = lock::Occupant::find(&Vec::from_iter(dirs.distinct())) {

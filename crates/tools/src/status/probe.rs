@@ -45,7 +45,8 @@ pub struct LocalServer {
 }
 
 impl LocalServer {
-    /// As [`find_port`]. But `zkServer.sh` stops at `clientPort`, although the server obeys its `server` line.
+    /// As [`find_port`]. But `zkServer.sh` stops at `clientPort`, although the server obeys its `server`
+    /// line.
     fn client_port(&self) -> (Vec<&'static str>, Option<ClientPort>) {
         let (notes, mut found) = find_port(&self.lines, &self.arguments);
         if let (Some(found), Ok(cfg)) = (&mut found, &self.cfg)
