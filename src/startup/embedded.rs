@@ -19,7 +19,7 @@ use std::{
 };
 use tempfile::TempDir;
 use zkfast_config::{JavaFlags, MemoryLimit, StartError, error::Typo};
-use zkfast_host::launch::{arguments::Arguments, kerberos, options::ServeOptions};
+use zkfast_host::launch::{address::reachable, arguments::Arguments, kerberos, options::ServeOptions};
 
 /// The keys of a temporary server, besides `dataDir`.
 const TEMPORARY_KEYS: [(&str, &str); 5] = [
@@ -180,10 +180,7 @@ impl EmbeddedServer {
             address.set_port(port);
             self.reservation = Some((socket, port));
         }
-        self.address = *address;
-        if address.ip().is_unspecified() {
-            self.address.set_ip(Ipv4Addr::LOCALHOST.into());
-        }
+        self.address = reachable(*address);
         self.data_dir.clone_from(&options.cfg.data_dir);
         Ok(options)
     }

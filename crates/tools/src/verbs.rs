@@ -17,7 +17,7 @@ use crate::{
     installation::search::{find_config, find_named_config, locate_config},
     launch::{daemon::Daemon, reload},
     manual, secure, shell,
-    status::{cluster_status, named_servers, probe},
+    status::{cluster_status, named_servers, probe, spinner::with_spinner},
     text::json::compact,
 };
 use std::{net::ToSocketAddrs, os::unix::process::CommandExt, path::PathBuf, process::ExitCode};
@@ -104,11 +104,12 @@ fn status(status: &StatusArguments) -> Result<ExitCode, StartError> {
     }
     if !is_local && connection.named_servers().is_some() {
         return finish(match cluster {
-            true => named_servers::run_cluster(
-                connection,
-                crate::members::probe(connection, connection.digest()?),
-                json,
-            ),
+            true => {
+                let digest = connection.digest()?;
+                let members =
+                    with_spinner("querying the servers", || crate::members::probe(connection, digest));
+                named_servers::run_cluster(connection, members, json)
+            }
             false => named_servers::run(connection, json),
         });
     }

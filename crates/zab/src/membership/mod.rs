@@ -406,9 +406,9 @@ impl Membership {
     /// this server.
     pub(crate) fn give_first_version(&mut self, epoch: Epoch, effects: &mut Vec<Effect>) {
         let own = self.committed().member(self.me).into_iter().flat_map(|member| &member.addresses);
-        let has_wildcard = own
-            .into_iter()
-            .any(|address| address.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified()));
+        let has_wildcard = own.into_iter().any(|address| {
+            address.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.to_canonical().is_unspecified())
+        });
         if self.is_dynamic()
             && self.committed().version == 0
             && !self.pending().is_some_and(is_change)
