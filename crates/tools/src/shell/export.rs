@@ -8,6 +8,7 @@ use super::{
     identity::login_hint,
     json::JsonLine,
     output::counted,
+    sequence,
     snapshot::SnapshotBuilder,
     state::Shell,
     syntax::Invocation,
@@ -27,8 +28,8 @@ use zkfast_wire::{SessionId, Zxid};
 /// From this sequence counter on, more than half of the numbers are used.
 const COUNTER_HIGH: i32 = 1 << 30;
 
-pub(super) const KEEPER_WARNING: &str = "Warning: these nodes seem to come from ClickHouse Keeper. 'import' loses the versions and \
-    sequence counters that replicated tables need. To migrate ClickHouse, see docs/clickhouse-keeper-migration.md.";
+pub(super) const KEEPER_WARNING: &str = "Warning: these nodes seem to come from ClickHouse Keeper. 'import' loses the versions \
+    that replicated tables need, and may lower their sequence counters. To migrate ClickHouse, see docs/clickhouse-keeper-migration.md.";
 
 /// The number of exported nodes, and of the ephemeral nodes that were left out.
 type NodeCounts = (u64, u64);
@@ -108,7 +109,8 @@ fn write_lines(
         header.take().map_or(Ok(()), |header| put(shell, header))?;
         // Only ClickHouse Keeper has empty ACLs.
         is_keeper |= node.acl.is_empty();
-        put(shell, ExportLine::node(path, node.data.as_deref(), &open_if_empty(node.acl)))
+        let counter = sequence::counter_of(&node.stat);
+        put(shell, ExportLine::node(path, node.data.as_deref(), counter, &open_if_empty(node.acl)))
     })?;
     header.map_or(Ok(()), |header| put(shell, header))?;
     put(shell, ExportLine::Trailer { nodes, ephemerals })?;

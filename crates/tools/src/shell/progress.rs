@@ -1,4 +1,4 @@
-//! The line on standard error that shows how many nodes a long walk has read.
+//! The line on standard error that shows how many nodes a long command has read or written.
 
 use indicatif::HumanCount;
 use std::{
@@ -15,6 +15,8 @@ const CLEAR: &str = "\r\x1b[K";
 pub(super) struct WalkProgress {
     is_wanted: bool,
     nodes: u64,
+    /// "read" or "written".
+    action: &'static str,
     /// When the line is shown next. It is set by the first node after each update.
     due: Option<Instant>,
     is_shown: bool,
@@ -23,17 +25,24 @@ pub(super) struct WalkProgress {
 impl WalkProgress {
     /// Shows nothing unless standard error is a terminal.
     pub(super) fn new(is_wanted: bool) -> Self {
-        Self { is_wanted: is_wanted && io::stderr().is_terminal(), nodes: 0, due: None, is_shown: false }
+        let is_wanted = is_wanted && io::stderr().is_terminal();
+        Self { is_wanted, nodes: 0, action: "read", due: None, is_shown: false }
     }
 
     /// Counts one node. Returns whether it is time for [`Self::show`].
     pub(super) fn count(&mut self) -> bool {
-        self.nodes += 1;
+        self.set(self.nodes + 1, "read")
+    }
+
+    /// As [`Self::count`], with the total so far.
+    pub(super) fn set(&mut self, nodes: u64, action: &'static str) -> bool {
+        (self.nodes, self.action) = (nodes, action);
         self.is_wanted && Instant::now() >= *self.due.get_or_insert_with(|| Instant::now() + INTERVAL)
     }
 
     pub(super) fn show(&mut self) {
-        let _ = io::stderr().write_all(format!("{CLEAR}{} nodes read", HumanCount(self.nodes)).as_bytes());
+        let line = format!("{CLEAR}{} nodes {}", HumanCount(self.nodes), self.action);
+        let _ = io::stderr().write_all(line.as_bytes());
         (self.due, self.is_shown) = (None, true);
     }
 

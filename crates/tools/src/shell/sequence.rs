@@ -4,11 +4,7 @@
 //! Under other leaders it rises in *steps*, each of which creates and deletes a child. Both happen in one
 //! multi, so no reader sees that child and no interruption leaves it behind.
 
-use super::{
-    error::{AtPath, CommandError, CommandResult},
-    state::Shell,
-    syntax::Invocation,
-};
+use super::{error::CommandError, state::Shell, syntax::Invocation};
 use zkfast_client::path;
 use zkfast_wire::{
     Acl, OpCode, Request, Stat,
@@ -19,8 +15,8 @@ use zkfast_wire::{
 const DIGITS: usize = 10;
 /// The default of `-counter-max`. Each step is logged, and a name that ends in a Unix time would take over a billion steps.
 pub(super) const COUNTER_MAX: u32 = 10_000_000;
-/// Bytes of one multi: small enough not to delay other clients.
-const MULTI_BYTES: usize = 64 << 10;
+/// Bytes of the steps that are in flight together: few enough not to delay other clients.
+pub(super) const STEP_BYTES_MAX: usize = 64 << 10;
 /// Bytes of a create and a delete in a multi, without their paths.
 const STEP_OVERHEAD_BYTES: usize = 65;
 
@@ -73,20 +69,21 @@ pub(super) fn raise_at_once(parent: &str, counter: u32) -> [Request<'static>; 2]
     create_and_delete(&temporary_child(parent), vec![Acl::OPEN, counter_entry(counter)])
 }
 
-/// Raises the counter of `parent` to at least `counter`, under any leader.
-pub(super) fn raise_in_steps(shell: &Shell, parent: &str, counter: u32) -> CommandResult {
-    let child = temporary_child(parent);
-    let step_bytes = 2 * (shell.servers.chroot.len() + child.len()) + STEP_OVERHEAD_BYTES;
-    let step = |_| create_and_delete(&child, vec![Acl::OPEN]);
-    // Unlike exists, getACL works with the admin permission alone.
-    let (_, stat) = shell.client().acl(parent).at(parent)?;
-    let mut left = counter.saturating_sub(counter_of(&stat)) as usize;
-    while left > 0 {
-        shell.check_interrupt()?;
-        let steps = (MULTI_BYTES / step_bytes).clamp(1, left);
-        let multi = Request::Multi((0..steps).flat_map(step).collect());
-        shell.client().call(multi).and_then(|response| response.done()).at(parent)?;
-        left -= steps;
+/// A multi of as many of the `steps_left` as fit into `bytes_left`, and at least one. Lowers both. `None` if
+/// no bytes are left.
+pub(super) fn take_steps(
+    chroot: &str,
+    parent: &str,
+    steps_left: &mut u32,
+    bytes_left: &mut usize,
+) -> Option<Request<'static>> {
+    if *bytes_left == 0 {
+        return None;
     }
-    Ok(())
+    let child = temporary_child(parent);
+    let step_bytes = 2 * (chroot.len() + child.len()) + STEP_OVERHEAD_BYTES;
+    let steps = (*bytes_left / step_bytes).max(1).min(*steps_left as usize);
+    *steps_left -= steps as u32;
+    *bytes_left = bytes_left.saturating_sub(steps * step_bytes);
+    Some(Request::Multi((0..steps).flat_map(|_| create_and_delete(&child, vec![Acl::OPEN])).collect()))
 }

@@ -160,6 +160,10 @@ impl Shell {
         requests: impl Iterator<Item = Request<'a>>,
     ) -> Vec<Result<Response, ClientError>> {
         let mut client = self.client();
+        // Without a connection, each request would try to connect again.
+        if let Err(error) = client.wait_connected(Duration::ZERO) {
+            return requests.map(|_| Err(error.clone())).collect();
+        }
         let pending = Vec::from_iter(requests.map(|request| client.submit(request)));
         pending.into_iter().map(|pending| client.wait(pending)).collect()
     }
@@ -210,6 +214,15 @@ impl Shell {
         let mut client = self.client();
         client.enable_keeper_operations();
         Ok(walk.next(&mut client))
+    }
+
+    /// Shows the number of written nodes on a terminal, if the command takes long.
+    pub(super) fn show_written(&mut self, nodes: u64) -> CommandResult {
+        if self.output.progress.set(nodes, "written") {
+            self.output.flush()?;
+            self.output.progress.show();
+        }
+        Ok(())
     }
 
     /// The next name of a list, unless the user has interrupted the command.

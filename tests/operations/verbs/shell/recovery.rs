@@ -60,7 +60,7 @@ fn interrupted_import_removes_its_acl_entry() {
 fn interrupted_restore_lists_the_open_nodes_and_can_be_completed() {
     let bench = bench(Kind::Zkfast);
     let create = |path, flags| (OpCode::Create, client::create(path, None, &[Acl::OPEN], flags));
-    let children = (0..2000).map(|_| create("/a/n", 2));
+    let children = (0..7000).map(|_| create("/a/n", 2));
     bench.server.client(40_000).call_all([create("/a", 0)].into_iter().chain(children));
     bench.run("setAcl /a world:anyone:r").ok();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

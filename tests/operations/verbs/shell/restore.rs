@@ -31,6 +31,14 @@ pub(super) fn as_carol(bench: &Bench, lines: &str) -> Ran {
     ran
 }
 
+/// The lines of an export without the sequence counters, which a restore may raise further.
+pub(super) fn without_counters(export: &str) -> Vec<Value> {
+    let mut lines =
+        Vec::from_iter(export.lines().map(|line| serde_json::from_str::<Value>(line).expect(line)));
+    lines.iter_mut().for_each(|line| line["counter"] = Value::Null);
+    lines
+}
+
 /// Commands that leave items 2 to 4 in `/app/queue`.
 fn queue() -> String {
     let items = "create -s /app/queue/item- x\n".repeat(5);
@@ -201,7 +209,7 @@ fn restore_of_missing_nodes_keeps_a_recreated_queue() {
 
     bench.run("restore -missing -delete /app saved.backup").fails(1, "either -missing or -delete");
     let conflicts = "conflict /app/owner (ephemeral)\nconflict /app/queue/item-0000000002 (data)\n";
-    assert_eq!(bench.run("restore -missing /app saved.backup").ok(), conflicts);
+    assert_eq!(bench.run("restore -missing /app saved.backup").expect(3, &[]).out, conflicts);
     let gets: Vec<_> = (0..5).map(|item| format!("get /app/queue/item-{item:010}")).collect();
     assert_eq!(bench.script(&gets.join("\n")).ok(), "new\nnew\nnew\nx\nx\n");
 }
@@ -244,9 +252,11 @@ fn sequential_creates_follow_imported_children() {
     let more = "setAcl /app/queue world:anyone:cr\ncreate /app/n0000002000\ncreate /app/1772366400\nexport /app app.jsonl";
     bench.script(&(queue() + more)).ok();
     let imported = as_carol(&bench, "import /copy app.jsonl");
-    assert_eq!(bench.run("export /copy").ok().replace("/copy", "/app"), bench.run("export /app").ok());
+    let [copy, original] = ["/copy", "/app"].map(|root| bench.run(&format!("export {root}")).ok());
+    assert_eq!(without_counters(&copy.replace("/copy", "/app")), without_counters(&original));
     assert_eq!(bench.run("create -s /copy/queue/item-").err, "Created /copy/queue/item-0000000005\n");
     assert_eq!(bench.run("create -s /copy/n").err, "Created /copy/n0000002001\n");
-    imported.fails(0, "add -counter-max 1772366401");
-    as_carol(&bench, "import -counter-max 4 /small app.jsonl").fails(0, "/small/queue is not raised to 5");
+    assert_eq!(imported.err, "Imported 7 nodes into /copy.\n");
+    let limited = bench.script(&format!("{LOGIN}import -counter-max 4 /small app.jsonl"));
+    limited.fails(3, "/small/queue is not raised to 5");
 }

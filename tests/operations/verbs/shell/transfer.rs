@@ -1,11 +1,12 @@
 //! `export` and `import`, checked with the tests' own client.
 
-use super::Bench;
-use std::{fs, os::unix::fs::PermissionsExt, process::Command};
-use support::{Client, Kind, Ran, Settings, client, script};
-use zkfast_wire::{Acl, Decoder, Id, OpCode, Perms};
+use super::{Bench, terminal::Terminal};
+use std::{fs, io::Write, os::unix::fs::PermissionsExt, process::Command};
+use support::{Client, Kind, Piped, Ran, Settings, client, script};
+use zkfast_wire::{Acl, Decoder, Id, OpCode, Perms, restoring::counter_entry};
 
 const LOGIN: &str = "addauth digest carol:pw\n";
+const HEADER: &str = r#"{"format":"zkfast-export","version":1}"#;
 
 fn carol(bench: &Bench) -> Client {
     bench.server.client_as("carol:pw", 10_000)
@@ -73,7 +74,7 @@ fn a_round_trip_to_apache_and_back_keeps_data_acls_and_names() {
     assert_eq!(fs::metadata(&file).expect("the export").permissions().mode() & 0o777, 0o600);
     // With a login that the ACLs do not name: restrictive ACLs must not stand in the way of the children.
     let imported = apache.script(&format!("addauth digest dave:pw\nimport /moved {}", file.display()));
-    assert_eq!((imported.code, imported.err.as_str()), (0, "Imported 12 nodes into /moved.\n"));
+    imported.expect(0, &["such as that of /moved/mine", "Imported 12 nodes into /moved.\n"]);
     assert!(contents(&mut carol(&apache), "/moved") == expected);
 
     let everything = apache.script(&format!("{LOGIN}export /")).ok();
@@ -137,4 +138,98 @@ fn a_killed_export_leaves_no_file() {
     let ended = script::run(command.args(["export", "/", "all.jsonl"]).current_dir(out.path()));
     assert_eq!(ended.code, -rustix::process::Signal::XFSZ.as_raw(), "{ended:?}");
     assert_eq!(fs::read_dir(out.path()).expect("a directory").count(), 0);
+}
+
+/// Creates `path`, and raises its sequence counter to `counter`.
+fn worn_parent(client: &mut Client, path: &str, counter: u32) {
+    client.create(path, b"kept", 0).expect("the parent");
+    let (child, acl) = (format!("{path}/n"), [Acl::OPEN, counter_entry(counter)]);
+    client.call(OpCode::Create, &client::create(&child, None, &acl, 0)).expect("a child");
+    client.delete(&child, -1).expect("a delete");
+}
+
+/// Danger: the copy of a parent issues the numbers of its deleted and ephemeral children again.
+#[test]
+fn import_continues_the_exported_sequence_counters() {
+    let bench = Bench::new();
+    let mut client = carol(&bench);
+    client.create("/app", b"", 0).expect("the root");
+    worn_parent(&mut client, "/app/ids", 7);
+    worn_parent(&mut client, "/app/busy", 50_000_000);
+    client.create("/app/locks", b"", 0).expect("a parent");
+    client.create("/app/locks/n", b"", 3).expect("a lock");
+    bench.script("export /app file\nimport /copy file").ok();
+    for (parent, next) in [("ids", 7), ("busy", 50_000_000), ("locks", 1)] {
+        let prefix = format!("/copy/{parent}/n");
+        assert_eq!(client.create(&prefix, b"", 2).expect("a child").0, format!("{prefix}{next:010}"));
+    }
+    bench.run("import -counter-max 7 /low file").fails(3, "/low/busy is not raised to 50000000");
+
+    // A file of zkfast 0.7.0 has no counters, so a large number in a name may be a sequence number.
+    let old = bench.script("create -p /old/1772366400\nexport /old").ok();
+    Ran::of(&mut bench.command(&["import", "/new", "-"]), &old).ok();
+    let old = old.replace("\"counter\":1,", "");
+    Ran::of(&mut bench.command(&["import", "/guessed", "-"]), &old).fails(3, "add -counter-max 1772366401");
+}
+
+/// Danger: the command in the log line about a used-up counter imports that counter again.
+#[test]
+fn logged_command_resets_a_used_up_counter() {
+    let bench = Bench::new();
+    let mut client = carol(&bench);
+    worn_parent(&mut client, "/q", i32::MAX.cast_unsigned());
+    client.create("/q/n", b"", 2).expect_err("a used-up counter");
+    bench.server.await_log(&["its sequence counter is used up"]);
+    let log = bench.server.log_text();
+    let command = log.lines().find_map(|line| line.split_once("PORT, and run: ")).expect("a command").1;
+    bench.on_host(&format!("cd {}; {command}", bench.home.path().display())).ok();
+    assert_eq!(client.create("/q/n", b"", 2).expect("a child").0, "/q/n0000000000");
+    assert_eq!(bench.run("get /q").ok(), "kept\n");
+    bench.run("import /again used-up-parent.jsonl").fails(3, "is not raised to 2147483647");
+}
+
+/// Danger: a wrong file is copied to its end, which a pipe may never reach, before it is refused.
+#[test]
+fn wrong_pipe_is_refused_at_its_first_bytes() {
+    let bench = Bench::new();
+    for (text, refusal) in [
+        ("dataDir=/x", "was not written by 'export'"),
+        ("{\"format\":\"other\"}", "was not written by 'export'"),
+        (&format!("{HEADER}\n{{\"path\":7}}"), "line 2: a field is"),
+    ] {
+        let mut shell = Piped::with_stderr(&mut bench.command(&["import", "/new", "-"]));
+        shell.send(text);
+        shell.expect(refusal);
+        assert_eq!(shell.exit_code(), Some(1));
+    }
+}
+
+/// Danger: a long line aborts the shell where its address space is limited.
+#[test]
+fn long_line_is_refused_under_a_memory_limit() {
+    let bench = Bench::new();
+    for (bytes, refusal) in [(300_000_000, "longer than 256 MiB"), (200_000_000, "not enough memory")] {
+        let mut file = fs::File::create(bench.home.path().join("long")).expect("a file");
+        writeln!(file, "{HEADER}").and_then(|()| file.set_len(bytes)).expect("a sparse line");
+        let shell = bench.command(&["import", "/new", "long"]);
+        let mut command = Command::new("prlimit");
+        command.args(["--as=400000000", "--core=0"]).arg(shell.get_program()).args(shell.get_args());
+        script::run(command.current_dir(bench.home.path())).fails(1, refusal);
+    }
+}
+
+/// Danger: an import that takes minutes shows nothing.
+#[test]
+#[ignore = "needs tmux"]
+fn import_shows_its_progress_at_a_terminal() {
+    let bench = Bench::new();
+    let terminal = Terminal(bench.home.path().join("tmux"));
+    let node = |path: &str| format!(r#"{{"path":"{path}","data":null,"acl":[]}}"#);
+    fs::write(bench.home.path().join("start"), format!("{HEADER}\n{}\n", node("/"))).expect("a file");
+    let feed = format!("cat start; for n in $(seq 600); do echo '{}'; sleep 0.1; done", node("/n"));
+    let line =
+        format!("({feed}) | {} cli -server {} import /new -", support::program(), bench.server.address);
+    let home = bench.home.path().display().to_string();
+    terminal.tmux(&["new-session", "-d", "-c", &home, "sh", "-c", &line]);
+    terminal.shows("nodes read");
 }

@@ -55,23 +55,24 @@ pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOu
     }
     let writer = SubtreeWriter::new(shell);
     let identity = ShellIdentity::of(shell);
-    let (extensions, counter_max) = (&writer.extensions, request.counter_max);
+    let (extensions, counter_max) = (&writer.window.extensions, request.counter_max);
     let plan = UndoPlanner { shell, identity, extensions, counter_max }.plan(&inverse)?;
+    shell.output.progress.end();
 
     if let Some(clients) = &request.clients {
         print_authors(shell, &inverse, clients)?;
     }
     plan.print(shell, request.detail)?;
-    let has_access = print_temporary_access(shell, &plan, request.detail);
+    print_temporary_access(shell, &plan, request.detail);
     let is_preview = request.mode == UndoMode::Preview;
-    run::precheck(shell, &plan.writes(), is_preview)?;
+    let has_access = run::precheck(shell, &plan.writes(), is_preview)?;
     let mut refused = RefusedWrites::new();
     if request.mode == UndoMode::Confirm && !plan.writes().is_empty() {
         confirm(shell, &totals(&plan, &refused))?;
         refused = deleted_meanwhile(shell, request, &plan)?;
     }
     if !is_preview {
-        refused = carry_out(shell, &plan, writer, refused)?;
+        refused = carry_out(shell, request.root, &plan, writer, refused)?;
     }
 
     advise(shell, request, &plan, &refused);
@@ -88,19 +89,17 @@ pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOu
     Ok(if is_complete { UndoOutcome::Complete } else { UndoOutcome::Incomplete })
 }
 
-/// Names the znodes that get a temporary ACL entry. Returns false if the shell lacks a login for such an
-/// entry.
-fn print_temporary_access(shell: &mut Shell, plan: &UndoPlan<'_>, detail: PlanDetail) -> bool {
+/// Names the znodes that get a temporary ACL entry.
+fn print_temporary_access(shell: &mut Shell, plan: &UndoPlan<'_>, detail: PlanDetail) {
     let identity = ShellIdentity::of(shell);
     for write in plan.writes() {
-        let Ok((_, entries)) = write.plan_writes(shell, &identity) else { return false };
+        let Ok((_, entries)) = write.plan_writes(shell, &identity) else { return };
         if !entries.is_empty() && detail >= PlanDetail::Writes {
             shell
                 .output
                 .text_note(&format!("This login gets access to {} while it is restored.", write.path));
         }
     }
-    true
 }
 
 /// Computes the target states. The second sync ensures that the server is not behind the source.
@@ -170,6 +169,7 @@ fn deleted_meanwhile(
 /// Leaves out the `outdated` writes, and returns them with those that the server refuses.
 fn carry_out(
     shell: &mut Shell,
+    root: &str,
     plan: &UndoPlan<'_>,
     mut writer: SubtreeWriter,
     outdated: RefusedWrites,
@@ -177,9 +177,11 @@ fn carry_out(
     shell.output.flush()?;
     let mut writes = plan.writes();
     writes.retain(|write| !outdated.contains_key(&write.path));
-    writer.refused = Some(outdated);
-    run::apply(shell, &mut writer, &writes, &[])?;
-    let refused = writer.refused.unwrap_or_default();
+    writer.window.refused = Some(outdated);
+    // Only an undo that discards later changes destroys values that the operator may want back.
+    let undo_root = plan.entries.iter().any(|entry| entry.overwrites).then_some(root);
+    run::apply(shell, &mut writer, &writes, &[], undo_root)?;
+    let refused = writer.window.refused.unwrap_or_default();
     for (path, code) in &refused {
         let reason = if *code == ErrorCode::QUOTA_EXCEEDED { "quota" } else { "changed meanwhile" };
         run::print_change(shell, "conflict", path, Some(reason))?;

@@ -24,7 +24,7 @@ use crate::{
         sequence,
         state::Shell,
         writer::{
-            BATCH_NODES,
+            WINDOW_NODES,
             extensions::LeaderExtensions,
             read_acls,
             target::{NodeChange, TargetNode, without_new_readers},
@@ -238,7 +238,7 @@ impl<'a> PlannedZnode<'a> {
 }
 
 pub(super) struct UndoPlanner<'s> {
-    pub(super) shell: &'s Shell,
+    pub(super) shell: &'s mut Shell,
     pub(super) identity: ShellIdentity,
     pub(super) extensions: &'s LeaderExtensions,
     /// `--counter-max`, if it was given.
@@ -246,7 +246,7 @@ pub(super) struct UndoPlanner<'s> {
 }
 
 impl UndoPlanner<'_> {
-    pub(super) fn plan<'a>(&self, inverse: &'a AccidentInverse) -> Result<UndoPlan<'a>, CommandError> {
+    pub(super) fn plan<'a>(&mut self, inverse: &'a AccidentInverse) -> Result<UndoPlan<'a>, CommandError> {
         let mut znodes = self.observe(inverse)?;
         decide_each(self.shell, &mut znodes)?;
         require_parents(&mut znodes);
@@ -258,18 +258,20 @@ impl UndoPlanner<'_> {
     }
 
     /// Reads the znodes from the server, depth first.
-    fn observe<'a>(&self, inverse: &'a AccidentInverse) -> Result<Vec<PlannedZnode<'a>>, CommandError> {
+    fn observe<'a>(&mut self, inverse: &'a AccidentInverse) -> Result<Vec<PlannedZnode<'a>>, CommandError> {
         let chroot = &self.shell.servers.chroot;
         let visible =
             inverse.nodes.iter().filter_map(|(path, past)| Some((path::relative(chroot, path)?, past)));
         let mut visible = Vec::from_iter(visible);
-        visible.sort_unstable_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
+        // No name has a NUL, so these keys sort name by name.
+        visible.sort_by_cached_key(|(path, _)| path.replace('/', "\0"));
         let mut znodes = Vec::with_capacity(visible.len());
         let mut indexes = HashMap::new();
-        for batch in visible.chunks(BATCH_NODES) {
+        for batch in visible.chunks(WINDOW_NODES) {
             self.shell.check_interrupt()?;
             let replies = read_acls(self.shell, batch.iter().map(|(path, _)| *path));
             for (&(path, past), reply) in batch.iter().zip(replies) {
+                self.shell.output.count_node()?;
                 let (live, acl) = match reply {
                     Ok((acl, stat)) if self.is_unfinished(&past.1, &acl, &stat) => {
                         (LiveZnode::Unfinished(stat), acl)

@@ -31,7 +31,8 @@ impl BatchedNode {
         path::split(&self.path).map(|(parent, _)| parent)
     }
 
-    fn bytes(&self, chroot: &str) -> usize {
+    /// About its encoded size in the multi.
+    pub(super) fn bytes(&self, chroot: &str) -> usize {
         // A counter may need the create and the delete of a temporary child.
         let parts = if self.counter > 0 { 3 } else { 1 };
         let part_bytes = PART_OVERHEAD_BYTES + chroot.len() + self.path.len();
@@ -46,8 +47,8 @@ pub(super) fn fits(batch: &[BatchedNode], node: &BatchedNode, chroot: &str) -> b
     // size.
     let fills_container = last.is_new_container() && last.counter > 0 && node.parent() == Some(&last.path);
     let bytes_max = if fills_container { EXTENDED_BYTES_MAX } else { BYTES_MAX };
-    let bytes: usize = batch.iter().chain([node]).map(|node| node.bytes(chroot)).sum();
-    bytes <= bytes_max && path::relative(&first.path, &node.path).is_some()
+    path::relative(&first.path, &node.path).is_some()
+        && batch.iter().chain([node]).map(|node| node.bytes(chroot)).sum::<usize>() <= bytes_max
 }
 
 /// The number of children of `parent` that these nodes create.

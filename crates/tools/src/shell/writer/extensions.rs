@@ -6,7 +6,7 @@ use crate::shell::{
     error::{AtPath, CommandError},
     state::Shell,
 };
-use std::cell::Cell;
+use std::{borrow::Cow, cell::Cell};
 use zkfast_client::{ClientError, CreateMode};
 use zkfast_wire::{
     Acl, ErrorCode, Request, Zxid,
@@ -58,9 +58,9 @@ impl NodeCreation {
     /// With a `parent_counter` above 0, send the request in a multi: an Apache follower with
     /// `enableEagerACLCheck` validates the ACL of a single create itself.
     pub(super) fn request<'a>(&'a self, path: &'a str, parent_counter: u32) -> Request<'a> {
-        let mut acl = self.acl.clone();
+        let mut acl = Cow::Borrowed(&self.acl[..]);
         if parent_counter > 0 {
-            acl.push(counter_entry(parent_counter));
+            acl.to_mut().push(counter_entry(parent_counter));
         }
         self.mode.request(path, self.data.as_deref(), &acl)
     }

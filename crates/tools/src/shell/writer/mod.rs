@@ -1,4 +1,4 @@
-//! Writes a subtree with pipelined requests, for `import`, `restore` and `undo`.
+//! Writes a subtree for `import`, `restore` and `undo`, with requests in flight across parents (`window.rs`).
 //!
 //! A parent's sequence counter is raised before any child is visible (`counter_batch.rs`). The parent gets
 //! its final ACL after its children exist. If that ACL would forbid these writes, it has a *temporary entry*
@@ -7,8 +7,10 @@
 
 mod counter_batch;
 pub(super) mod extensions;
+mod operation;
 pub(super) mod run;
 pub(super) mod target;
+mod window;
 
 use super::{
     error::{AtPath, CommandError, CommandResult},
@@ -17,106 +19,38 @@ use super::{
     state::Shell,
 };
 use counter_batch::BatchedNode;
-use extensions::{EXTENDED_BYTES_MAX, LeaderExtensions, NodeCreation};
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    mem,
-    time::Duration,
-};
+use extensions::{EXTENDED_BYTES_MAX, NodeCreation};
+use operation::{NodeWrite, Precondition, WriteOperation};
+use std::mem;
 use target::{NodeChange, TargetNode, WriteOrder};
-use zkfast_client::{ClientError, PendingReply, path};
-use zkfast_wire::{
-    Acl, ErrorCode, Perms, Request, Stat,
-    request::{PathVersion, SetAclRequest, SetDataRequest},
-    restoring::ZnodeIncarnation,
-};
+use window::WriteWindow;
+use zkfast_client::{ClientError, path};
+use zkfast_wire::{Acl, ErrorCode, Perms, Request, Stat};
 
-/// Nodes that are in flight together, and the bytes of their data.
-pub(super) const BATCH_NODES: usize = 512;
-pub(super) const BATCH_BYTES: usize = 4 << 20;
-
-/// The refusals which mean that another client has changed a node or its parent.
-const CONFLICTS: [ErrorCode; 5] = [
-    ErrorCode::NODE_EXISTS,
-    ErrorCode::NO_NODE,
-    ErrorCode::BAD_VERSION,
-    ErrorCode::NOT_EMPTY,
-    ErrorCode::NO_CHILDREN_FOR_EPHEMERALS,
-];
+/// Nodes that are in flight together, and the bytes of their paths and data. Over a link of 20 ms, that is
+/// up to 100,000 nodes a second.
+pub(super) const WINDOW_NODES: usize = 2048;
+pub(super) const WINDOW_BYTES: usize = 4 << 20;
 
 type AclReply = Result<(Vec<Acl<'static>>, Stat), ClientError>;
-
-/// The state of a node that a set or a delete requires.
-#[derive(Clone, Copy)]
-enum Precondition {
-    /// This data version. -1 matches any.
-    Version(i32),
-    /// This data version and this czxid, so that a recreated node does not match. Needs a zkfast leader.
-    Incarnation(Stat),
-}
-
-impl Precondition {
-    fn version(self) -> i32 {
-        match self {
-            Self::Version(version) => version,
-            Self::Incarnation(stat) => stat.version,
-        }
-    }
-}
-
-/// A write that must wait for other writes.
-enum LaterWrite {
-    Data(Option<Vec<u8>>, Precondition),
-    /// An ACL, and the ACL version that the write requires.
-    Acl(Vec<Acl<'static>>, i32),
-    /// As `Acl`, but it replaces a temporary ACL.
-    FinalAcl(Vec<Acl<'static>>, i32),
-    Delete(Precondition),
-}
 
 /// A node whose `last` write, its final ACL or its delete, must wait for the writes of its children.
 struct UnfinishedParent {
     path: String,
-    last: LaterWrite,
-}
-
-enum WriteKind {
-    Create,
-    Data,
-    Acl,
-    /// The final ACL or the delete, which is the node's last write.
-    Last,
-}
-
-struct WriteInFlight {
-    path: String,
-    pending: PendingReply,
-    kind: WriteKind,
-    /// The node's next write, which is sent only if this one succeeds.
-    next: Option<LaterWrite>,
+    last: NodeWrite,
 }
 
 #[derive(Default)]
 pub(super) struct SubtreeWriter {
     identity: ShellIdentity,
-    pub(super) extensions: LeaderExtensions,
-    /// The nodes of a [`counter_batch`] that has not been sent.
+    pub(super) window: WriteWindow,
+    /// The number of nodes so far, which is the index of the current one.
+    node_index: u64,
+    /// The nodes of a [`counter_batch`] that more nodes may join, and the index of its first.
     batch: Vec<BatchedNode>,
+    batch_index: u64,
     /// Unfinished ancestors of the current node, from the root.
     ancestors: Vec<UnfinishedParent>,
-    /// Unfinished parents whose children have all been submitted.
-    ready_parents: Vec<UnfinishedParent>,
-    /// The paths that may have the temporary entry, or an interim ACL, on the server.
-    with_temporary_entry: BTreeSet<String>,
-    /// The paths whose final ACL must wait, because it would reveal the data that is to be replaced.
-    with_old_data: BTreeSet<String>,
-    in_flight: VecDeque<WriteInFlight>,
-    in_flight_bytes: usize,
-    /// The number of nodes whose data the server has acknowledged.
-    pub(super) written_count: u64,
-    /// If set, it receives the nodes that another client has changed first, or that exceed a quota. Otherwise
-    /// such a node is an error.
-    pub(super) refused: Option<BTreeMap<String, ErrorCode>>,
 }
 
 /// Unlike exists, getACL works with the admin permission alone.
@@ -143,7 +77,7 @@ impl SubtreeWriter {
     /// Warns if the counter of `parent`, the first one to be raised, takes more than one transaction.
     pub(super) fn warn_of_steps(&self, shell: &mut Shell, parent: Option<&String>) -> CommandResult {
         if let Some(parent) = parent
-            && !self.extensions.are_present(shell)?
+            && !self.window.extensions.are_present(shell)?
         {
             sequence::warn_of_steps(shell, parent);
         }
@@ -152,7 +86,7 @@ impl SubtreeWriter {
 
     /// As [`Self::write`], but leaves out the changes that a version check would not stop: versions restart
     /// in a new node, and a delete ignores the ACL's version.
-    fn write_unless_replaced(&mut self, shell: &Shell, nodes: &[&TargetNode<'_>]) -> CommandResult {
+    fn write_unless_replaced(&mut self, shell: &mut Shell, nodes: &[&TargetNode<'_>]) -> CommandResult {
         let expected = |node: &TargetNode<'_>| node.expected_stat.filter(|_| node.change != NodeChange::NONE);
         // Read each node that has a planned change and an expected stat once more.
         let guarded = nodes.iter().filter(|node| expected(node).is_some());
@@ -168,8 +102,7 @@ impl SubtreeWriter {
                 }
             };
             if is_replaced {
-                let refusal = CommandError::refused(ErrorCode::BAD_VERSION, &node.path);
-                self.collect_refusal(&node.path, Err(refusal))?;
+                self.window.collect_refusal(&node.path, ClientError::Refused(ErrorCode::BAD_VERSION))?;
                 self.write(shell, &TargetNode { change: NodeChange::NONE, ..node.clone() })?;
             } else {
                 self.write(shell, node)?;
@@ -178,47 +111,60 @@ impl SubtreeWriter {
         Ok(())
     }
 
-    /// Submits a node. Nodes must come depth first, parents before their children.
-    pub(super) fn write(&mut self, shell: &Shell, node: &TargetNode<'_>) -> CommandResult {
+    /// Queues a node. Nodes must come depth first, parents before their children.
+    pub(super) fn write(&mut self, shell: &mut Shell, node: &TargetNode<'_>) -> CommandResult {
         let path = &node.path;
-        while let Some(parent) = self.ancestors.pop_if(|parent| path::relative(&parent.path, path).is_none())
-        {
-            self.ready_parents.push(parent);
-        }
-        let in_flight = self.in_flight.len() + self.ready_parents.len();
-        let is_full = in_flight >= BATCH_NODES || self.in_flight_bytes >= BATCH_BYTES;
-        // A container must not be sent without its first child.
-        let is_create = matches!(node.change, NodeChange::Create(_));
-        let fills_container = is_create && self.batch.last().is_some_and(BatchedNode::is_new_container);
-        if is_full && !fills_container {
-            shell.check_interrupt()?;
-            self.finish_ready_parents(shell)?;
-        }
-        shell.client().wait_connected(Duration::ZERO).at(path)?;
-        self.in_flight_bytes += node.data.map_or(0, <[u8]>::len);
+        self.finish_ancestors(|parent| path::relative(parent, path).is_none());
         let (order, temporary) = node.plan_writes(shell, &self.identity)?;
+        let has_temporary_entry = !temporary.is_empty();
         let creation = if let NodeChange::Create(mode) = node.change {
-            let has_temporary_entry = !temporary.is_empty();
-            if has_temporary_entry {
-                self.write_after_children(path, LaterWrite::FinalAcl(node.acl.to_vec(), 0));
-            }
-            let (data, acl) = (node.data.map(<[u8]>::to_vec), [node.acl, &temporary].concat());
+            let (data, mut acl) = (node.data.map(<[u8]>::to_vec), node.acl.to_vec());
+            acl.extend_from_slice(&temporary);
             Some(NodeCreation { mode, data, acl, has_temporary_entry, parent_counter: node.parent_counter })
         } else {
-            self.change_existing(shell, node, &order, &temporary)?;
             None
         };
-        if creation.is_none() && node.counter == 0 {
-            return Ok(());
-        }
+        let is_new = creation.is_some();
         let TargetNode { counter, may_raise_in_steps, .. } = *node;
-        let batched = BatchedNode { path: path.clone(), creation, counter, may_raise_in_steps };
-        self.create_and_raise(shell, batched)
+        let batched = (is_new || counter > 0).then(|| BatchedNode {
+            path: path.clone(),
+            creation,
+            counter,
+            may_raise_in_steps,
+        });
+        // A round never cuts a batch short, because a container must not be sent without its first child.
+        let fits = |node| counter_batch::fits(&self.batch, node, &shell.servers.chroot);
+        if !batched.as_ref().is_some_and(fits) {
+            let is_outside = |first: &BatchedNode| path::relative(&first.path, path).is_none();
+            if batched.is_some() || self.window.is_full() || self.batch.first().is_some_and(is_outside) {
+                self.close_batch(shell)?;
+            }
+            while self.window.is_full() {
+                self.next_round(shell)?;
+            }
+        }
+        if !is_new {
+            self.change_existing(shell, node, &order, &temporary)?;
+        } else if has_temporary_entry {
+            self.write_after_children(path, NodeWrite::FinalAcl(node.acl.to_vec(), 0));
+        }
+        if let Some(batched) = batched {
+            self.create_and_raise(shell, batched)?;
+        }
+        self.node_index += 1;
+        Ok(())
     }
 
     /// Schedules a write for the time when the node's children have been written.
-    fn write_after_children(&mut self, path: &str, last: LaterWrite) {
+    fn write_after_children(&mut self, path: &str, last: NodeWrite) {
         self.ancestors.push(UnfinishedParent { path: path.to_owned(), last });
+    }
+
+    /// Queues the last writes of the deepest ancestors, as long as `is_complete` is true of their path.
+    fn finish_ancestors(&mut self, is_complete: impl Fn(&str) -> bool) {
+        while let Some(parent) = self.ancestors.pop_if(|parent| is_complete(&parent.path)) {
+            self.window.push_last(self.node_index, parent.path, parent.last);
+        }
     }
 
     fn change_existing(
@@ -232,11 +178,13 @@ impl SubtreeWriter {
         let is_large = node.sets_data() && node.data.is_some_and(|data| data.len() > EXTENDED_BYTES_MAX);
         let precondition = match node.expected_stat {
             None => Precondition::Version(-1),
-            Some(stat) if !is_large && self.extensions.are_present(shell)? => Precondition::Incarnation(stat),
+            Some(stat) if !is_large && self.window.extensions.are_present(shell)? => {
+                Precondition::Incarnation(stat)
+            }
             Some(stat) => Precondition::Version(stat.version),
         };
         if node.change == NodeChange::Delete {
-            self.write_after_children(path, LaterWrite::Delete(precondition));
+            self.write_after_children(path, NodeWrite::Delete(precondition));
             return Ok(());
         }
         let aversion = node.expected_stat.map_or(-1, |stat| stat.aversion);
@@ -248,10 +196,12 @@ impl SubtreeWriter {
             _ => Some(node.expected_stat.map_or(-1, |_| aversion.wrapping_add(1))),
         };
         if let Some(version) = final_aversion {
-            self.with_temporary_entry.insert(path.clone());
-            self.write_after_children(path, LaterWrite::FinalAcl(node.acl.to_vec(), version));
+            if let NodeChange::FinalizeAcl { .. } = node.change {
+                self.window.with_temporary_entry.insert(path.clone());
+            }
+            self.write_after_children(path, NodeWrite::FinalAcl(node.acl.to_vec(), version));
             if node.sets_data() && node.adds_readers() {
-                self.with_old_data.insert(path.clone());
+                self.window.with_old_data.insert(path.clone());
             }
         }
         let sets_acl = matches!(node.change, NodeChange::Update { acl: true, .. });
@@ -270,283 +220,100 @@ impl SubtreeWriter {
             Precondition::Incarnation(stat) if !may_check() => Precondition::Version(stat.version),
             unchanged => unchanged,
         };
+        let acl_write = if final_aversion.is_some() { NodeWrite::TemporaryAcl } else { NodeWrite::Acl };
         let mut writes = [
-            sets_acl.then(|| LaterWrite::Acl([first_acl, temporary].concat(), aversion)),
-            node.sets_data().then(|| LaterWrite::Data(node.data.map(<[u8]>::to_vec), precondition)),
+            sets_acl.then(|| acl_write([first_acl, temporary].concat(), aversion)),
+            node.sets_data().then(|| NodeWrite::Data(node.data.map(<[u8]>::to_vec), precondition)),
         ];
         if is_data_first {
             writes.reverse();
         }
         let mut writes = writes.into_iter().flatten();
-        if let Some(first) = writes.next() {
-            self.submit(shell, path, first, writes.next());
+        let Some(first) = writes.next() else { return Ok(()) };
+        // The writes of the children may need the new ACL, so they cannot join an earlier batch either.
+        let is_gate = sets_acl && is_data_first && node.child_write_perms() != Perms(0);
+        if is_gate {
+            self.close_batch(shell)?;
         }
-        // The writes of the children may need the new ACL.
-        let is_awaited = sets_acl && is_data_first && node.child_write_perms() != Perms(0);
-        if is_awaited { self.await_replies(shell) } else { Ok(()) }
+        let change = WriteOperation::Change { first, second: writes.next(), is_gate };
+        self.window.push(self.node_index, path.clone(), change);
+        Ok(())
     }
 
-    /// A node with a counter begins a batch, and the nodes below it join while they fit.
+    /// A node joins the open batch, or else begins one if it has a counter.
     fn create_and_raise(&mut self, shell: &Shell, mut node: BatchedNode) -> CommandResult {
-        if counter_batch::fits(&self.batch, &node, &shell.servers.chroot) {
-            self.batch.push(node);
-            return Ok(());
-        }
-        self.send_batch(shell)?;
-        let has_counter = node.counter > 0;
-        let alone = node.creation.take_if(|creation| !has_counter || creation.bytes() > EXTENDED_BYTES_MAX);
-        if let Some(creation) = alone {
-            self.submit_create(shell, &node.path, &creation)?;
-        }
-        if has_counter {
-            self.batch.push(node);
-        }
-        Ok(())
-    }
-
-    fn submit_create(&mut self, shell: &Shell, path: &str, creation: &NodeCreation) -> CommandResult {
-        let carries_counter = creation.parent_counter > 0
-            && creation.bytes() <= EXTENDED_BYTES_MAX
-            && self.extensions.are_present(shell)?;
-        let request = match carries_counter {
-            true => Request::Multi(vec![creation.request(path, creation.parent_counter)]),
-            false => creation.request(path, 0),
-        };
-        if creation.has_temporary_entry {
-            self.with_temporary_entry.insert(path.to_owned());
-        }
-        let (pending, kind) = (shell.client().submit(request), WriteKind::Create);
-        self.in_flight.push_back(WriteInFlight { path: path.to_owned(), pending, kind, next: None });
-        Ok(())
-    }
-
-    /// Sends the batch as one transaction, without the nodes that turn out to have a conflict.
-    fn send_batch(&mut self, shell: &Shell) -> CommandResult {
         if self.batch.is_empty() {
+            self.batch_index = self.node_index;
+            let has_counter = node.counter > 0;
+            if let Some(alone) = node.creation.take_if(|new| !has_counter || new.bytes() > EXTENDED_BYTES_MAX)
+            {
+                let has_extensions = alone.parent_counter > 0 && self.window.extensions.are_present(shell)?;
+                let path = if has_counter { node.path.clone() } else { mem::take(&mut node.path) };
+                self.window.push(self.node_index, path, WriteOperation::create(alone, has_extensions));
+            }
+            if !has_counter {
+                return Ok(());
+            }
+        }
+        self.batch.push(node);
+        Ok(())
+    }
+
+    fn close_batch(&mut self, shell: &Shell) -> CommandResult {
+        let Some(first) = self.batch.first() else { return Ok(()) };
+        let (root, batch) = (first.path.clone(), mem::take(&mut self.batch));
+        if !self.window.extensions.are_present(shell)? {
+            return self.window.push_singly(shell, self.batch_index, batch);
+        }
+        self.window.push(self.batch_index, root, WriteOperation::Batch(batch));
+        Ok(())
+    }
+
+    /// Waits for the round in flight, and sends the next.
+    fn next_round(&mut self, shell: &mut Shell) -> CommandResult {
+        assert!(self.batch.is_empty(), "a last write would not wait for an open batch");
+        self.window.receive_round(shell)?;
+        if self.window.is_empty() {
             return Ok(());
         }
         shell.check_interrupt()?;
-        self.await_replies(shell)?;
-        let mut batch = mem::take(&mut self.batch);
-        while !batch.is_empty() && self.extensions.are_present(shell)? {
-            let Some((index, code)) = self.call_batch(shell, &batch)? else { return Ok(()) };
-            if !CONFLICTS.contains(&code) {
-                // The leader may have changed.
-                self.extensions = LeaderExtensions::default();
-                break;
-            }
-            let node = &mut batch[index];
-            self.collect_refusal(&node.path, Err(CommandError::refused(code, &node.path)))?;
-            // A parent that another client has created still needs its counter.
-            let was_creation = node.creation.take().is_some();
-            if !was_creation || code != ErrorCode::NODE_EXISTS || node.counter == 0 {
-                batch.remove(index);
-            }
-        }
-        let outcome = self.send_singly(shell, &batch);
-        if outcome.is_err() {
-            // `suspend` needs to know which nodes were not written.
-            self.batch = batch;
-        }
-        outcome
+        shell.show_written(self.window.oldest_index().unwrap_or(self.node_index))?;
+        self.window.send_round(shell)
     }
 
-    /// Returns the index of the node that made the transaction fail, and the code.
-    fn call_batch(
-        &mut self,
-        shell: &Shell,
-        batch: &[BatchedNode],
-    ) -> Result<Option<(usize, ErrorCode)>, CommandError> {
-        let (indexes, parts): (Vec<_>, Vec<_>) = counter_batch::parts(batch).into_iter().unzip();
-        let outcome = shell.client().call(Request::Multi(parts)).and_then(|response| response.failed_part());
-        if let Ok(Some((part, code))) = outcome {
-            return Ok(Some((indexes.get(part).copied().unwrap_or(0), code)));
+    /// Completes all writes after the last node.
+    pub(super) fn finish(&mut self, shell: &mut Shell) -> CommandResult {
+        self.close_batch(shell)?;
+        self.finish_ancestors(|_| true);
+        while !self.window.is_empty() {
+            self.next_round(shell)?;
         }
-        let is_refused = matches!(outcome, Err(ClientError::Refused(_)));
-        for node in batch {
-            let Some(creation) = &node.creation else { continue };
-            self.written_count += u64::from(outcome.is_ok());
-            // After a lost connection, the node may exist.
-            if creation.has_temporary_entry && !is_refused {
-                self.with_temporary_entry.insert(node.path.clone());
-            }
-        }
-        outcome.at(&batch[0].path)
-    }
-
-    /// Writes a batch without a common transaction, each counter before the children.
-    fn send_singly(&mut self, shell: &Shell, batch: &[BatchedNode]) -> CommandResult {
-        let has_extensions = self.extensions.are_present(shell)?;
-        // Fail before the parent exists. With a low counter, other clients would take its children's names.
-        if !has_extensions
-            && let Some(node) = batch.iter().find(|node| node.counter > 0 && !node.may_raise_in_steps)
-        {
-            return Err(CommandError::Invalid(format!(
-                "The new leader cannot raise the sequence counter of {} as planned. Stop the clients that \
-                 create sequential nodes there before the next run.",
-                node.path
-            )));
-        }
-        let mut containers = Vec::new();
-        for node in batch {
-            if let Some(creation) = &node.creation {
-                self.submit_create(shell, &node.path, creation)?;
-            }
-            if has_extensions {
-                self.raise(shell, node, node.counter)?;
-            } else if node.is_new_container() {
-                // The server would remove the empty container between two steps.
-                containers.push(node);
-            } else {
-                // Each child's create is a step too.
-                let children = counter_batch::created_children(batch, &node.path);
-                self.raise(shell, node, node.counter.saturating_sub(children))?;
-            }
-        }
-        containers.into_iter().try_for_each(|node| self.raise(shell, node, node.counter))
-    }
-
-    fn raise(&mut self, shell: &Shell, node: &BatchedNode, counter: u32) -> CommandResult {
-        if counter == 0 {
-            return Ok(());
-        }
-        self.await_replies(shell)?;
-        let path = &node.path;
-        if self.extensions.are_present(shell)? {
-            let jump = Request::Multi(sequence::raise_at_once(path, counter).into());
-            match shell.client().call(jump).and_then(|response| response.done()) {
-                Err(ClientError::Refused(ErrorCode::NO_AUTH)) if node.may_raise_in_steps => {}
-                outcome => return self.collect_refusal(path, outcome.at(path)),
-            }
-        }
-        self.collect_refusal(path, sequence::raise_in_steps(shell, path, counter))
-    }
-
-    /// Moves a refusal that concerns only this node to [`Self::refused`], if that is set.
-    fn collect_refusal(&mut self, path: &str, outcome: CommandResult) -> CommandResult {
-        let code = outcome.as_ref().err().and_then(CommandError::code);
-        match (&mut self.refused, code) {
-            (Some(refused), Some(code)) if CONFLICTS.contains(&code) || code == ErrorCode::QUOTA_EXCEEDED => {
-                refused.insert(path.to_owned(), code);
-                Ok(())
-            }
-            _ => outcome,
-        }
-    }
-
-    /// Finishes all parents after the last node.
-    pub(super) fn finish(&mut self, shell: &Shell) -> CommandResult {
-        self.ready_parents.extend(self.ancestors.drain(..).rev());
-        self.finish_ready_parents(shell)?;
-        self.await_replies(shell)
+        shell.output.progress.end();
+        Ok(())
     }
 
     /// After a failure, removes the temporary ACL entries as far as the server can be reached.
     pub(super) fn abandon(&mut self, shell: &Shell) {
-        self.ready_parents.extend(self.ancestors.drain(..).rev());
-        // The caller reports the first failure.
-        let _ = self.await_replies(shell);
-        if shell.client().wait_connected(Duration::ZERO).is_ok() {
-            self.submit_last_writes(shell);
-        }
-        let _ = self.await_replies(shell);
+        self.finish_ancestors(|_| true);
+        self.window.wind_down(shell);
     }
 
-    /// After an interrupt, removes the temporary ACL entries that the next run does not need.
+    /// After an interrupt between two rounds, removes the temporary ACL entries that the next run does not
+    /// need.
     fn suspend(&mut self, shell: &Shell) {
-        if self.await_replies(shell).is_ok() {
-            self.ancestors.clear();
-            let is_unwritten =
-                |parent: &str| self.batch.iter().any(|node| path::relative(parent, &node.path).is_some());
-            self.ready_parents.retain(|parent| !is_unwritten(&parent.path));
-            self.abandon(shell);
-        }
+        self.window.drop_waiting_last_writes();
+        self.window.wind_down(shell);
     }
 
     /// Lists the nodes that keep the temporary ACL entry after a failure.
     pub(super) fn warn_of_temporary_entries(&self, shell: &mut Shell) {
-        let paths: String = self.with_temporary_entry.iter().map(|path| format!("\n  {path}")).collect();
+        let paths: String =
+            self.window.with_temporary_entry.iter().map(|path| format!("\n  {path}")).collect();
         if !paths.is_empty() {
             shell.output.note(&format!(
                 "Warning: a temporary ACL entry may still let this login administer these nodes, or keep \
                  their readers out. Complete the command, or correct the ACL with setAcl in 'zkfast cli':{paths}"
             ));
         }
-    }
-
-    fn finish_ready_parents(&mut self, shell: &Shell) -> CommandResult {
-        // Wait for the children first, because the final ACL may forbid a retry of their writes.
-        self.send_batch(shell)?;
-        self.await_replies(shell)?;
-        self.submit_last_writes(shell);
-        Ok(())
-    }
-
-    fn submit_last_writes(&mut self, shell: &Shell) {
-        for UnfinishedParent { path, last } in mem::take(&mut self.ready_parents) {
-            let needs_final_acl =
-                self.with_temporary_entry.contains(&path) && !self.with_old_data.contains(&path);
-            if matches!(last, LaterWrite::Delete(_)) || needs_final_acl {
-                self.submit(shell, &path, last, None);
-            }
-        }
-    }
-
-    fn submit(&mut self, shell: &Shell, name: &str, write: LaterWrite, next: Option<LaterWrite>) {
-        // The path of an incarnation is not valid, so these requests bypass the client's handling of paths.
-        let server_path = path::under(&shell.servers.chroot, name);
-        let path = server_path.as_str().into();
-        let (mut request, precondition, kind) = match write {
-            LaterWrite::Data(ref data, precondition) => {
-                let set = SetDataRequest { path, data: data.as_deref(), version: precondition.version() };
-                (Request::SetData(set), precondition, WriteKind::Data)
-            }
-            LaterWrite::Acl(acl, version) => {
-                let set = SetAclRequest { path, acl: Some(acl), version };
-                (Request::SetAcl(set), Precondition::Version(version), WriteKind::Acl)
-            }
-            LaterWrite::FinalAcl(acl, version) => {
-                let set = SetAclRequest { path, acl: Some(acl), version };
-                (Request::SetAcl(set), Precondition::Version(version), WriteKind::Last)
-            }
-            LaterWrite::Delete(precondition) => {
-                let delete = PathVersion { path, version: precondition.version() };
-                (Request::Delete(delete), precondition, WriteKind::Last)
-            }
-        };
-        if let Precondition::Incarnation(stat) = precondition {
-            // Data and ACL are judged separately, but a delete removes both.
-            let aversion = if let Request::Delete(_) = request { stat.aversion } else { -1 };
-            let incarnation = ZnodeIncarnation { path: &server_path, czxid: stat.czxid, aversion };
-            request = Request::Multi(vec![extensions::check(incarnation), request]);
-        }
-        let pending = shell.client().submit_verbatim(&request);
-        self.in_flight.push_back(WriteInFlight { path: name.to_owned(), pending, kind, next });
-    }
-
-    /// Waits for all requests, and returns the first failure.
-    fn await_replies(&mut self, shell: &Shell) -> CommandResult {
-        let mut outcome = Ok(());
-        self.in_flight_bytes = 0;
-        while let Some(WriteInFlight { path, pending, kind, next }) = self.in_flight.pop_front() {
-            let done = shell.client().wait(pending).and_then(|response| response.done()).at(&path);
-            match (kind, done.as_ref().map_err(CommandError::code)) {
-                (WriteKind::Create | WriteKind::Data, Ok(())) => {
-                    self.written_count += 1;
-                    self.with_old_data.remove(&path);
-                }
-                // After a refusal, the node does not have the ACL with the temporary entry.
-                (WriteKind::Last, Ok(()))
-                | (WriteKind::Create | WriteKind::Acl | WriteKind::Last, Err(Some(_))) => {
-                    self.with_temporary_entry.remove(&path);
-                }
-                _ => {}
-            }
-            if let Some(next) = next.filter(|_| done.is_ok() && outcome.is_ok()) {
-                self.submit(shell, &path, next, None);
-            }
-            outcome = outcome.and(self.collect_refusal(&path, done));
-        }
-        outcome
     }
 }

@@ -1,7 +1,7 @@
 //! Prints, checks and carries out the list of writes that `restore` or `undo` has planned.
 
 use super::{
-    BATCH_NODES, SubtreeWriter,
+    SubtreeWriter, WINDOW_NODES,
     target::{NodeChange, TargetNode, difference},
 };
 use crate::{
@@ -10,17 +10,13 @@ use crate::{
         identity::ShellIdentity,
         json::{JsonLine, WriteTotals},
         output::counted,
-        signals,
         state::Shell,
-        subtree,
+        subtree, undo_advice,
     },
     text::json::AsText,
 };
 use zkfast_client::CreateMode;
 use zkfast_wire::{Acl, ErrorCode, Zxid};
-
-/// Progress is reported after this many batches of nodes.
-const REPORT_BATCHES: usize = 40;
 
 impl WriteTotals {
     pub(crate) fn of(changes: impl Iterator<Item = NodeChange>) -> Self {
@@ -86,17 +82,22 @@ pub(crate) fn print_write(shell: &mut Shell, node: &TargetNode<'_>) -> CommandRe
     Ok(())
 }
 
-/// Fails if the writes need a login or a feature that is missing. A preview only warns of the login.
-pub(crate) fn precheck(shell: &mut Shell, writes: &[&TargetNode<'_>], is_preview: bool) -> CommandResult {
+/// Fails if the writes need a login or a feature that is missing. A preview only warns of the login, and
+/// returns false.
+pub(crate) fn precheck(
+    shell: &mut Shell,
+    writes: &[&TargetNode<'_>],
+    is_preview: bool,
+) -> Result<bool, CommandError> {
     let identity = ShellIdentity::of(shell);
     let access = writes.iter().try_for_each(|node| node.plan_writes(shell, &identity).map(drop));
     if !is_preview {
-        return access.and_then(|()| require_ttl_support(shell, writes));
+        return access.and_then(|()| require_ttl_support(shell, writes)).map(|()| true);
     }
-    if let Err(error) = access {
+    if let Err(error) = &access {
         shell.output.note(&format!("Warning: without -n, the command would fail. {error}"));
     }
-    Ok(())
+    Ok(access.is_ok())
 }
 
 /// Fails if TTL nodes are to be created, and the server has them disabled. The probe has a TTL of 0, so it
@@ -114,14 +115,17 @@ fn require_ttl_support(shell: &Shell, writes: &[&TargetNode<'_>]) -> CommandResu
     Ok(())
 }
 
-/// Carries out `writes`. The `deletions` come last, because the server removes an empty container.
+/// Carries out `writes`. The `deletions` come last, because the server removes an empty container. With
+/// `undo_root`, it then prints the command that reverses all of this.
 pub(crate) fn apply(
     shell: &mut Shell,
     writer: &mut SubtreeWriter,
     writes: &[&TargetNode<'_>],
     deletions: &[String],
+    undo_root: Option<&str>,
 ) -> CommandResult {
-    signals::deferred(shell, |shell| {
+    let has_effect = !writes.is_empty() || !deletions.is_empty();
+    undo_advice::follow_writes(shell, undo_root.filter(|_| has_effect), |shell| {
         let deletions = deletions.iter().map(String::as_str);
         let outcome = write_all(shell, writer, writes)
             .and_then(|()| subtree::delete_paths(shell, deletions, subtree::DELETE_BATCH, &mut false));
@@ -141,10 +145,7 @@ pub(crate) fn apply(
 }
 
 fn write_all(shell: &mut Shell, writer: &mut SubtreeWriter, writes: &[&TargetNode<'_>]) -> CommandResult {
-    for (index, batch) in writes.chunks(BATCH_NODES).enumerate() {
-        if index > 0 && index.is_multiple_of(REPORT_BATCHES) {
-            shell.output.text_note(&format!("Writing node {} of {}.", index * BATCH_NODES, writes.len()));
-        }
+    for batch in writes.chunks(WINDOW_NODES) {
         writer.write_unless_replaced(shell, batch)?;
     }
     writer.finish(shell)

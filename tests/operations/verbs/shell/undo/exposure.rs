@@ -153,7 +153,7 @@ fn later_secret_keeps_its_acl() {
         }
     });
     ran.expect(3, &["conflict /a (changed meanwhile)"]);
-    as_carol(&bench, &undo).expect(0, &["the old ACL would publish", "--overwrite"]);
+    super::undo_as_carol(&bench, &undo).expect(3, &["the old ACL would publish", "--overwrite"]);
     as_carol(&bench, &format!("{undo} --overwrite /a"));
     assert_eq!(bench.run("get /a").ok(), "saved\n");
     assert_never_exposed(&bench, "/a", OPEN, CAROL);

@@ -6,10 +6,12 @@ mod exposure;
 mod listing;
 mod plans;
 mod relay;
+mod reversal;
+mod rounds;
 
 use super::{
     Bench,
-    restore::{as_carol, tool},
+    restore::{as_carol, tool, without_counters},
 };
 use std::{
     collections::BTreeMap,
@@ -30,6 +32,13 @@ fn bench(flags: &[&str]) -> Bench {
 
 fn carol(bench: &Bench) -> Client {
     bench.server.client_as("carol:pw", 40_000)
+}
+
+/// Runs the shell's undo after a login. Its exit code is 3 exactly if it reports a conflict.
+fn undo_as_carol(bench: &Bench, line: &str) -> Ran {
+    let ran = bench.script(&format!("addauth digest carol:pw\n{line}"));
+    let code = if ran.out.contains("conflict ") { 3 } else { 0 };
+    ran.expect(code, &[])
 }
 
 /// The output of `history`, once the server has recorded all clients.
@@ -103,7 +112,7 @@ fn only_the_wrongly_deleted_jobs_return() {
     // The form that earlier releases print.
     bench.run(&undo.replace("--only delete", "--missing --whole-log")).fails(0, "20 created");
     each("delete", 3..4);
-    assert_eq!(bench.run(&undo).ok(), "conflict /jobs/3 (deleted)\n");
+    assert_eq!(bench.run(&undo).expect(3, &[]).out, "conflict /jobs/3 (deleted)\n");
     assert_eq!(bench.run("getAllChildrenNumber /jobs").ok(), "49\n");
     for (options, error) in [
         ("--undo 0xfffff", "does not have transaction 0xfffff"),
@@ -111,6 +120,8 @@ fn only_the_wrongly_deleted_jobs_return() {
         ("--undo 0x9..0x8", "Invalid range"),
         ("--undo 0x8 --only rm", "takes one of"),
         ("--only set", "need -undo"),
+        ("--undo 0x8 --delete", "-delete has no effect with -undo"),
+        ("--undo 0x8 --from /other --only set", "-only has no effect with -undo and -from"),
     ] {
         bench.run(&format!("restore /jobs data {options}")).fails(1, error);
     }
@@ -130,14 +141,14 @@ fn set_and_set_acl_are_undone_separately() {
     tool(&bench, "backup saved --from data --history").ok();
     let undo = undo_of(&tool(&bench, "history /app saved --diff").ok(), "/app data: \"good\" -> \"bad\"");
     bench.run(&undo).fails(0, "lacks transactions after");
-    let conflicts = bench.run(&undo_of(&output, "/app acl: world:anyone:cdrwa -> world:anyone:drwa")).ok();
-    assert_eq!(conflicts, "conflict /app/gone (deleted)\nconflict /app/own (acl)\n");
+    let conflicts = bench.run(&undo_of(&output, "/app acl: world:anyone:cdrwa -> world:anyone:drwa"));
+    assert_eq!(conflicts.expect(3, &[]).out, "conflict /app/gone (deleted)\nconflict /app/own (acl)\n");
     assert_eq!(bench.script("get /app\nget -b /app/offset\nls /app").ok(), "good\n/w==\n[offset, own]\n");
     assert_eq!(bench.run("getAcl /app/offset").ok(), bench.run("getAcl /").ok());
     assert!(history(&bench, "/app --until 1h").starts_with("No change"));
     // Only the server has the second bad value.
     bench.run("set /app bad").ok();
-    assert_eq!(bench.run(&undo).ok(), "conflict /app (data)\n");
+    assert_eq!(bench.run(&undo).expect(3, &[]).out, "conflict /app (data)\n");
 }
 
 /// Danger: a shell loop takes more commands than `history` prints, or its command includes other clients' deletes.
@@ -204,9 +215,9 @@ fn stacked_changes_are_undone_at_once_or_by_force() {
     bench.script("create /a\ncreate /a/x\ndelete /a/x\ncreate /a/y bad\ncreate /a/new").ok();
     let mut holder = bench.server.client(40_000);
     holder.create("/a/lock", b"held", 1).unwrap();
-    bench.run(&undo).fails(0, "add --overwrite ZNODE");
-    bench.run(&format!("{undo} -n --overwrite /a/y")).fails(0, "0 created, 1 changed");
-    assert_eq!(bench.run(&format!("{undo} --force")).ok(), "conflict /a/lock (data)\n");
+    bench.run(&undo).fails(3, "add --overwrite ZNODE");
+    bench.run(&format!("{undo} -n --overwrite /a/y")).fails(3, "0 created, 1 changed");
+    assert_eq!(bench.run(&format!("{undo} --force")).expect(3, &[]).out, "conflict /a/lock (data)\n");
     assert_eq!(
         bench.script("get /a/x\nget /a/y\nget /a/lock\nls /a").ok(),
         "good\ngood\nheld\n[lock, new, x, y]\n"
@@ -220,7 +231,7 @@ fn protected_data_returns_only_after_its_acl() {
     as_carol(&bench, "create /a secret auth::cdrwa\nset /a harmless\nsetAcl /a world:anyone:cdrwa");
     let output = history(&bench, "/a");
     let [data, acl] = [" set /a", " setAcl /a"].map(|words| undo_of(&output, words));
-    assert!(as_carol(&bench, &format!("{data} --force")).out.contains("restore its ACL first"));
+    undo_as_carol(&bench, &format!("{data} --force")).expect(3, &["restore its ACL first"]);
     assert_eq!(bench.run("get /a").ok(), "harmless\n");
     assert_eq!(as_carol(&bench, &format!("{acl}\n{data}\nget /a")).out, "secret\n");
 }
@@ -235,7 +246,7 @@ fn accident_on_apache_is_undone() {
     let history = tool(&bench, "history /a data --json").json();
     let session = history["changes"].as_array().unwrap().last().unwrap()["session"].as_str().unwrap();
     run(&bench, &format!("ZKFAST_LOGIN=dave:pw zkfast undo /a data --by {session}")).ok();
-    assert_eq!(as_carol(&bench, "export /a").out, saved);
+    assert_eq!(without_counters(&as_carol(&bench, "export /a").out), without_counters(&saved));
 }
 
 /// Danger: children cannot return, because the server has removed their container; or an undo deletes a lock.
@@ -290,12 +301,12 @@ fn client_without_a_login_never_gets_at_a_protected_znode() {
             bench.run(&line).fails(1, "Nothing was changed. Log in as digest:carol or a super user");
             assert_eq!(bench.run("ls /").ok(), "[zookeeper]\n");
             if command.is_none() {
-                bench.run(&format!("{line} -n")).fails(0, "the command would fail");
+                bench.run(&format!("{line} -n")).fails(3, "the command would fail");
                 cut_after(&bench, &format!("{dave}\n{line}"), 9000).fails(1, "temporary ACL entry");
             }
             // Of two logins, only one gets the entry.
             bench.script(&format!("addauth digest shared:pw\n{dave}\n{line}")).ok();
-            assert_eq!(as_carol(&bench, "export /vault").out, saved);
+            assert_eq!(without_counters(&as_carol(&bench, "export /vault").out), without_counters(&saved));
         }
         bench
     };
@@ -438,20 +449,20 @@ fn random_accident_is_undone_beside_a_random_application() {
             if is_interrupted {
                 cut_after(&bench, &format!("addauth digest carol:pw\n{undo}"), 1000 + dice.below(2000));
             }
-            let ran = as_carol(&bench, &undo);
+            let ran = undo_as_carol(&bench, &undo);
             drop(stop);
             ran
         });
         // An ACL waits for the next run if the server has refused the data.
         if ran.out.contains("changed meanwhile") {
-            as_carol(&bench, &undo);
+            undo_as_carol(&bench, &undo);
         }
         app.check(&root, "the undo");
         let undone = tree::read(&mut app.client, &root);
-        as_carol(&bench, &undo);
+        undo_as_carol(&bench, &undo);
         tree::assert_equal(&undone, &tree::read(&mut app.client, &root), "a second undo");
         (0..30).for_each(|_| app.write(&OPS, &all));
-        as_carol(&bench, &undo);
+        undo_as_carol(&bench, &undo);
         app.check(&root, "a late undo");
     }
 }

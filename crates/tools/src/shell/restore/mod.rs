@@ -2,15 +2,17 @@
 //!
 //! It writes only the differences and keeps no state of its own, so a second run completes an interrupted one.
 
+mod live;
+mod plan;
+
 use super::{
     error::{AtPath, CommandError, CommandResult},
     json::WriteTotals,
     output::counted,
-    restore_plan::{RestorePlan, is_system},
     sequence,
     state::Shell,
     syntax::Invocation,
-    undo::{self, request::UndoRequest},
+    undo::{self, UndoOutcome, request::UndoRequest},
     writer::{
         self, SubtreeWriter,
         run::{apply, precheck, print_change, print_write},
@@ -24,9 +26,13 @@ use crate::{
         replay::restorable_mode,
     },
 };
+use plan::{RestorePlan, is_system};
 use std::path::Path;
 use zkfast_client::path;
-use zkfast_host::history::span::time_text;
+use zkfast_host::{
+    history::span::time_text,
+    text::{absolute_word, shell_word},
+};
 use zkfast_wire::Zxid;
 
 pub(super) const OPTIONS_HELP: &str = "
@@ -81,18 +87,29 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let file = place::file_or_standard_input(Path::new(if source == "/dev/stdin" { "-" } else { source }))?;
     // With -from, the destination has nothing to reverse, and gets the state before the changes.
     let request = UndoRequest::of_invocation(invocation, saved_root, &shell.servers.chroot, file)?;
-    if let Some(request) = request.filter(|_| saved_root == server_root) {
-        // Scripts rely on exit code 0 after a conflict.
-        return undo::run(shell, &request).map(drop);
+    if let Some(request) = request {
+        let is_copy = saved_root != server_root;
+        let unused = if is_copy { &["by", "only", "overwrite", "force"][..] } else { &["delete", "salvage"] };
+        if let Some(name) = unused.iter().find(|name| invocation.has(name)) {
+            let others = if is_copy { "-undo and -from" } else { "-undo" };
+            return Err(CommandError::invalid(format!("-{name} has no effect with {others}. Leave it out.")));
+        }
+        if !is_copy {
+            return match undo::run(shell, &request)? {
+                UndoOutcome::Complete => Ok(()),
+                UndoOutcome::Incomplete => Err(CommandError::Partial),
+            };
+        }
     }
     let mut salvage = Salvage::new(invocation.has("salvage"), "add -salvage.");
     let (tree, time_ms) = saved_state::load(file, log_dir, until, &mut salvage)?;
     let (zxid, time) = (tree.last_applied(), time_ms.map(time_text));
     let state = time.as_ref().map_or(zxid.to_string(), |time| format!("{zxid} ({time})"));
     let top = tree.node(saved_root).filter(|top| restorable_mode(top.owner()).is_some()).ok_or_else(|| {
+        let hint = dump_hint(source, log_dir, saved_root);
         CommandError::invalid(format!(
-            "{source} has no persistent node {saved_root} at {state}. Choose another point with -before or -until; \
-             'zkfast log dump {source} --path {saved_root}' lists the changes."
+            "{source} has no persistent node {saved_root} at {state}. Choose another point with -before or \
+             -until.{hint}"
         ))
     })?;
 
@@ -103,20 +120,30 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     if invocation.has("delete") {
         plan.delete_added(shell)?;
     }
-    execute(shell, invocation, &plan, &format!("as of {state}"), (zxid, time))?;
+    shell.output.progress.end();
+    let has_access = execute(shell, invocation, &plan, &format!("as of {state}"), (zxid, time))?;
     // The warnings have named the causes.
-    let is_partial = salvage.has_loss || !plan.low_counters.is_empty();
+    let is_partial = salvage.has_loss || !plan.low_counters.is_empty() || plan.lacks_nodes() || !has_access;
     if is_partial { Err(CommandError::Partial) } else { Ok(()) }
 }
 
-/// Previews or applies the plan, and prints a summary.
+/// The sentence with the command that lists the changes of `root`. Empty if the source cannot be read again.
+fn dump_hint(source: &str, log_dir: Option<&Path>, root: &str) -> String {
+    if matches!(source, "-" | "/dev/stdin") {
+        return String::new();
+    }
+    let logs = absolute_word(log_dir.unwrap_or(source.as_ref()));
+    format!(" To list the changes, run: zkfast log dump {logs} --path {}", shell_word(root))
+}
+
+/// Previews or applies the plan, and prints a summary. Returns false if a preview lacks a login.
 fn execute(
     shell: &mut Shell,
     invocation: &Invocation,
     plan: &RestorePlan<'_>,
     state: &str,
     point: (Zxid, Option<String>),
-) -> CommandResult {
+) -> Result<bool, CommandError> {
     warn(shell, plan)?;
     let is_preview = invocation.has("n");
     let writes = Vec::from_iter(&plan.writes);
@@ -125,11 +152,11 @@ fn execute(
         plan.deletions.iter().try_for_each(|path| print_change(shell, "delete", path, None))?;
         plan.kept.iter().try_for_each(|path| print_change(shell, "keep", path, None))?;
     }
-    precheck(shell, &writes, is_preview)?;
+    let has_access = precheck(shell, &writes, is_preview)?;
     let mut writer = SubtreeWriter::new(shell);
     writer.warn_of_steps(shell, writes.iter().find(|node| node.counter > 0).map(|node| &node.path))?;
     if !is_preview {
-        apply(shell, &mut writer, &writes, &plan.deletions)?;
+        apply(shell, &mut writer, &writes, &plan.deletions, Some(invocation.path()))?;
     }
 
     let totals = WriteTotals {
@@ -141,7 +168,7 @@ fn execute(
         ..WriteTotals::of(writes.iter().map(|node| node.change))
     };
     totals.print(shell, invocation.path(), state, point, is_preview)?;
-    plan.unreadable.first().map_or(Ok(()), |first| {
+    plan.unreadable.first().map_or(Ok(has_access), |first| {
         Err(CommandError::invalid(format!(
             "Insufficient permission to compare {}, such as {first}. Log in with an identity that may read there, and run \
              the command again.",

@@ -1,25 +1,26 @@
 //! Compares a saved subtree with the server's, and lists the writes of a `restore`. It only reads. A node's
-//! *counter* numbers its sequential children; `sequence.rs` describes how it is raised.
+//! *counter* numbers its sequential children; `shell/sequence.rs` describes how it is raised.
 
-use super::{
+use super::live::{LiveReads, LiveZnode};
+use crate::files::replay::restorable_mode;
+use crate::shell::{
     error::{AtPath, CommandError, CommandResult},
     identity::ShellIdentity,
     sequence,
     state::Shell,
-    writer::target::{NodeChange, TargetNode, difference},
+    writer::{
+        WINDOW_NODES,
+        target::{NodeChange, TargetNode, difference},
+    },
 };
-use crate::files::replay::restorable_mode;
 use std::{
     collections::{BTreeSet, HashSet},
-    iter,
-    time::Duration,
+    iter, mem,
 };
-use zkfast_client::{ClientError, CreateMode, PendingReply, Walk, WalkOptions, path};
+use zkfast_client::{ClientError, CreateMode, Walk, WalkOptions, path};
 use zkfast_tree::{NodeRef, acl::masked};
-use zkfast_wire::{Acl, ErrorCode, Perms, Request, SessionId, request::PathWatch};
+use zkfast_wire::{Acl, ErrorCode, Perms, SessionId};
 
-/// The number of nodes whose reads are in flight together. It bounds the memory if each has 1 MiB of data.
-const READ_NODES: usize = 128;
 /// The conflict of a saved node whose path now belongs to an ephemeral node.
 const EPHEMERAL: &str = "ephemeral";
 
@@ -51,14 +52,6 @@ pub(super) struct RestorePlan<'a> {
 /// Quotas and members belong to the ensemble, not to its data. `path` includes the chroot.
 pub(super) fn is_system(path: &str) -> bool {
     path::relative("/zookeeper", path).is_some()
-}
-
-/// `None` if the node's ACL forbids the read.
-fn if_permitted<T>(read: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    match read {
-        Err(ClientError::Refused(ErrorCode::NO_AUTH)) => Ok(None),
-        read => read.map(Some),
-    }
 }
 
 /// Whether `live` is the result of setting `saved`. A server drops duplicate entries from a request, and
@@ -99,7 +92,7 @@ fn counter_after_children(saved: NodeRef<'_>) -> u32 {
 impl<'a> RestorePlan<'a> {
     /// The writes that make `root` on the server equal to `top`, without deleting anything.
     pub(super) fn new(
-        shell: &Shell,
+        shell: &mut Shell,
         top: NodeRef<'a>,
         root: &str,
         only_missing: bool,
@@ -119,13 +112,10 @@ impl<'a> RestorePlan<'a> {
         .peekable();
         // The root of the last subtree that the server lacks. Its nodes need not be read.
         let mut missing: Option<String> = None;
-        let is_below = |missing: &Option<String>, path: &str| {
-            missing.as_ref().is_some_and(|missing| path::relative(missing, path).is_some())
-        };
         while nodes.peek().is_some() {
             shell.check_interrupt()?;
             let mut batch = Vec::new();
-            for saved in nodes.by_ref().take(READ_NODES) {
+            for saved in nodes.by_ref().take(WINDOW_NODES) {
                 let below = path::relative(top_path, saved.path()).filter(|_| !saved.is_root());
                 let path = path::under(root, below.unwrap_or("/"));
                 if is_system(saved.path()) || is_system(&path::under(&shell.servers.chroot, &path)) {
@@ -135,18 +125,18 @@ impl<'a> RestorePlan<'a> {
                     plan.ephemerals += 1;
                     continue;
                 };
-                let reads = (!is_below(&missing, &path)).then(|| submit_reads(shell, &path)).transpose()?;
                 let mut target = TargetNode::new(path, saved.data(), saved.acl(), NodeChange::Create(mode));
                 target.counter = counter_to_restore(saved);
                 target.may_raise_in_steps = true;
-                batch.push((saved, target, reads));
+                batch.push((saved, target));
             }
-            for (saved, mut target, reads) in batch {
-                // NoNode means that the node is to be created, as `target` already says.
-                match reads.map(|reads| plan.compare(shell, saved, &mut target, reads)).transpose() {
-                    Err(error) if error.code() != Some(ErrorCode::NO_NODE) => return Err(error),
-                    Err(_) if !is_below(&missing, &target.path) => missing = Some(target.path.clone()),
-                    _ => {}
+            let mut live =
+                LiveReads::new(shell, batch.iter().map(|(_, target)| &*target.path), &mut missing)?;
+            for (saved, mut target) in batch {
+                shell.output.count_node()?;
+                // Without a live node, it is to be created, as `target` already says.
+                if let Some(live) = live.next(shell)? {
+                    plan.compare(shell, saved, &mut target, live)?;
                 }
                 // An ephemeral node cannot have children.
                 if let Some((conflict, EPHEMERAL)) = plan.conflicts.last()
@@ -184,19 +174,20 @@ impl<'a> RestorePlan<'a> {
         }
     }
 
-    /// Reduces `target` to its differences from the server's node. Fails with NoNode if there is none.
+    /// Whether a saved node stays missing, because an ephemeral node has its path.
+    pub(super) fn lacks_nodes(&self) -> bool {
+        self.conflicts.iter().any(|(_, difference)| *difference == EPHEMERAL)
+    }
+
+    /// Reduces `target` to its differences from the server's node.
     fn compare(
         &mut self,
         shell: &Shell,
         saved: NodeRef<'_>,
         target: &mut TargetNode<'_>,
-        reads: [PendingReply; 3],
+        LiveZnode { data, acl, children }: LiveZnode,
     ) -> CommandResult {
         let path = &target.path;
-        let [data, acl, children] = reads.map(|read| shell.client().wait(read));
-        let data = if_permitted(data.and_then(|reply| reply.data())).at(path)?;
-        let acl = if_permitted(acl.and_then(|reply| reply.acl())).at(path)?;
-        let children = if_permitted(children.and_then(|reply| reply.children())).at(path)?;
         let stat = acl.as_ref().map(|(_, stat)| stat);
         if stat.is_some_and(|stat| stat.ephemeral_owner != SessionId(0)) {
             if self.only_missing {
@@ -222,7 +213,7 @@ impl<'a> RestorePlan<'a> {
         let acl = other_acl.is_some();
         target.live_acl = other_acl.unwrap_or_default();
         let data = match data {
-            Some((data, _)) => data.as_deref() != target.data,
+            Some(data) => data.as_deref() != target.data,
             // The saved ACL must not reveal a value that may be another than the saved one.
             None => target.adds_readers() && !self.only_missing,
         };
@@ -236,35 +227,68 @@ impl<'a> RestorePlan<'a> {
             _ => {}
         }
         let known: HashSet<&str> = saved.children().collect();
-        let names = children.iter().flat_map(|(names, _)| names);
-        let added = names.filter(|name| !known.contains(name.as_str())).map(|name| path::child(path, name));
+        let added =
+            children.iter().filter(|name| !known.contains(name.as_str())).map(|name| path::child(path, name));
         self.kept.extend(added.filter(|path| !is_system(&path::under(&shell.servers.chroot, path))));
         Ok(())
     }
 
     /// Adds the deletion of the nodes that only the server has. Ephemeral nodes and their ancestors stay: they may be locks.
     pub(super) fn delete_added(&mut self, shell: &mut Shell) -> CommandResult {
-        for root in std::mem::take(&mut self.kept) {
-            let (mut walk, mut nodes) = (Walk::without_names(&root, WalkOptions::default()), Vec::new());
-            while let Some(visit) = shell.next_node(&mut walk)? {
-                if visit.node != Err(ClientError::Refused(ErrorCode::NO_NODE)) {
-                    nodes
-                        .push((visit.node.at(&visit.path)?.stat.ephemeral_owner != SessionId(0), visit.path));
-                }
-            }
-            for (is_ephemeral, path) in nodes.into_iter().rev() {
-                let is_ancestor = self.kept.last().is_some_and(|kept| path::relative(&path, kept).is_some());
-                if is_ephemeral || is_ancestor { self.kept.push(path) } else { self.deletions.push(path) }
-            }
+        shell.output.progress.end();
+        let mut roots = BTreeSet::from_iter(mem::take(&mut self.kept));
+        // One walk covers all roots, so it waits at none of them. It misses those below an unreadable node.
+        let mut top = roots.first().zip(roots.last()).map(|(first, last)| common_ancestor(first, last));
+        while let Some(path) = top {
+            self.delete_below(shell, &path, &mut roots)?;
+            roots.remove(&path);
+            top = roots.first().cloned();
         }
         Ok(())
     }
+
+    /// Adds the subtrees of the `roots` that a walk from `top` finds, and removes them from the set.
+    fn delete_below(&mut self, shell: &mut Shell, top: &str, roots: &mut BTreeSet<String>) -> CommandResult {
+        let mut walk = Walk::without_names(top, WalkOptions::default());
+        // The nodes of the current root so far, each with whether it is ephemeral.
+        let (mut nodes, mut root_depth) = (Vec::new(), None);
+        while let Some(visit) = shell.next_node(&mut walk)? {
+            if root_depth.is_none_or(|depth| visit.depth <= depth) {
+                self.delete_unless_held(mem::take(&mut nodes));
+                root_depth = roots.remove(&visit.path).then_some(visit.depth);
+            }
+            let code = visit.node.as_ref().err().and_then(ClientError::code);
+            if code == Some(ErrorCode::NO_NODE) || root_depth.is_none() && code == Some(ErrorCode::NO_AUTH) {
+                continue;
+            }
+            let stat = visit.node.as_ref().map(|node| node.stat).map_err(Clone::clone).at(&visit.path)?;
+            if root_depth.is_some() {
+                nodes.push((stat.ephemeral_owner != SessionId(0), visit.path));
+                continue;
+            }
+            let prefix = path::child(&visit.path, "");
+            if !roots.range::<String, _>(&prefix..).next().is_some_and(|root| root.starts_with(&prefix)) {
+                walk.skip_children(&visit);
+            }
+        }
+        self.delete_unless_held(nodes);
+        Ok(())
+    }
+
+    fn delete_unless_held(&mut self, nodes: Vec<(bool, String)>) {
+        for (is_ephemeral, path) in nodes.into_iter().rev() {
+            let is_ancestor = self.kept.last().is_some_and(|kept| path::relative(&path, kept).is_some());
+            if is_ephemeral || is_ancestor { self.kept.push(path) } else { self.deletions.push(path) }
+        }
+    }
 }
 
-fn submit_reads(shell: &Shell, path: &str) -> Result<[PendingReply; 3], CommandError> {
-    let mut client = shell.client();
-    client.wait_connected(Duration::ZERO).at(path)?;
-    let read = || PathWatch { path: path.into(), watch: false };
-    let reads = [Request::GetData(read()), Request::GetAcl(path.into()), Request::GetChildren2(read())];
-    Ok(reads.map(|request| client.submit(request)))
+/// The deepest node whose subtree has all paths that sort from `first` to `last`.
+fn common_ancestor(first: &str, last: &str) -> String {
+    if first == last {
+        return first.to_owned();
+    }
+    let mut ancestors = iter::successors(path::split(first), |(parent, _)| path::split(parent));
+    let found = ancestors.find(|(parent, _)| last.starts_with(&path::child(parent, "")));
+    found.map_or("/", |(parent, _)| parent).to_owned()
 }
