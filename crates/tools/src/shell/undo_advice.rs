@@ -1,5 +1,5 @@
-//! Prints the `zkfast undo` command that reverses a `deleteall`, a `find -delete`, or the writes of `restore`,
-//! `import -f` or `undo --overwrite`.
+//! Prints the `zkfast undo` command that reverses a `deleteall`, a `find -delete`, or the writes of
+//! `restore`, `import -f` or `undo --overwrite`.
 //!
 //! The session writes nothing else while a command runs. So the session, and a zxid on each side of the
 //! command, select exactly its writes, also those whose replies were lost.

@@ -6,6 +6,7 @@ use std::{
     fs::File,
     hint,
     io::{self, BufRead, BufReader, Read, Seek, Write},
+    mem,
 };
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -20,6 +21,7 @@ pub(super) struct ExportFile<'a> {
     file: File,
     /// Input that can be read only once. The first pass copies it to `file` while it validates it.
     pipe: Option<Box<dyn Read>>,
+    has_been_read: bool,
 }
 
 impl<'a> ExportFile<'a> {
@@ -30,11 +32,18 @@ impl<'a> ExportFile<'a> {
             let pipe: Box<dyn Read> = match name {
                 "-" => Box::new(io::stdin()),
                 _ => match File::open(name)? {
-                    file if file.metadata()?.is_file() => return Ok(Self { name, file, pipe: None }),
+                    file if file.metadata()?.is_file() => {
+                        return Ok(Self { name, file, pipe: None, has_been_read: false });
+                    }
                     file => Box::new(file),
                 },
             };
-            Ok(Self { name: shown, file: tempfile::tempfile().map_err(copy_failure)?, pipe: Some(pipe) })
+            Ok(Self {
+                name: shown,
+                file: tempfile::tempfile().map_err(copy_failure)?,
+                pipe: Some(pipe),
+                has_been_read: false,
+            })
         };
         open().map_err(|error| CommandError::unreadable(shown, &error))
     }
@@ -47,7 +56,8 @@ impl<'a> ExportFile<'a> {
             None => Box::new(&self.file),
         };
         let input = BufReader::with_capacity(BUFFER_BYTES, source);
-        Ok(ExportLines { name: self.name, input, number: 0, line: Vec::new() })
+        let is_repeated = mem::replace(&mut self.has_been_read, true);
+        Ok(ExportLines { name: self.name, is_repeated, input, number: 0, line: Vec::new() })
     }
 }
 
@@ -70,6 +80,8 @@ impl Read for CopiedPipe<'_> {
 
 pub(super) struct ExportLines<'a> {
     pub(super) name: &'a str,
+    /// An earlier pass has validated these lines.
+    pub(super) is_repeated: bool,
     input: BufReader<Box<dyn Read + 'a>>,
     number: u64,
     /// The current line, without white space at its end.

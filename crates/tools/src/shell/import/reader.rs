@@ -1,4 +1,4 @@
-//! Parses the lines of an export, and checks their structure. `export_format.rs` in `zkfast-host` writes them.
+//! Parses the lines of an export, as `export_format.rs` in `zkfast-host` has them, and checks their order.
 
 use super::lines::ExportLines;
 use crate::{
@@ -213,7 +213,9 @@ impl<'a> ExportReader<'a> {
             None => {}
         }
         let LineText(path) = fields.path.ok_or("\"path\" is missing")?;
-        path::validate(&path).map_err(|error| error.to_string())?;
+        if !self.lines.is_repeated {
+            path::validate(&path).map_err(|error| error.to_string())?;
+        }
         let data = match (fields.data_base64, fields.data) {
             (None, Some(text)) => Some(text.map(|LineText(text)| text.into_owned().into_bytes())),
             (Some(LineText(text)), None) => BASE64_STANDARD.decode(&*text).ok().map(Some),

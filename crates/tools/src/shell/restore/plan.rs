@@ -112,10 +112,12 @@ impl<'a> RestorePlan<'a> {
         .peekable();
         // The root of the last subtree that the server lacks. Its nodes need not be read.
         let mut missing: Option<String> = None;
+        // The root is read alone, because it is often missing.
+        let mut window_nodes = 1;
         while nodes.peek().is_some() {
             shell.check_interrupt()?;
             let mut batch = Vec::new();
-            for saved in nodes.by_ref().take(WINDOW_NODES) {
+            for saved in nodes.by_ref().take(mem::replace(&mut window_nodes, WINDOW_NODES)) {
                 let below = path::relative(top_path, saved.path()).filter(|_| !saved.is_root());
                 let path = path::under(root, below.unwrap_or("/"));
                 if is_system(saved.path()) || is_system(&path::under(&shell.servers.chroot, &path)) {

@@ -10,7 +10,7 @@
 //! | A write below a *gate*, such as a raised counter | the gate | the gate may have to be sent again |
 //! | A node's final ACL or delete | all earlier nodes | it may forbid a retry of their writes |
 //!
-//! So the number of rounds grows with the nesting of gates, and with the number of nodes divided by the window.
+//! So the rounds grow with the nesting of gates, and with the number of nodes divided by the window.
 
 use super::{
     WINDOW_BYTES, WINDOW_NODES,

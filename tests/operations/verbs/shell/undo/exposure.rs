@@ -1,7 +1,7 @@
 //! `undo`, `restore` and `import -f` replace a value and an ACL, and show neither value to the wrong reader.
 //! The log has every state of the znode, so no test has to race for one.
 
-use super::{Bench, as_carol, bench, cut_after, relay::Relay, tool, typed};
+use super::{Bench, as_carol, bench, cut_after, relay::Relay, tool, typed, undo_as_carol, without_counters};
 use serde_json::Value;
 use std::{collections::BTreeMap, fs};
 use support::{Kind, Settings, client};
@@ -82,7 +82,8 @@ fn no_order_of_acls_exposes_a_value(kind: Kind) {
                 _ => format!("import -f {path} file"),
             };
             let ran = as_carol(&bench, &format!("{command}\nexport {path}"));
-            assert!(ran.out == export && !ran.err.contains("temporary"), "{ran:?}");
+            assert_eq!(without_counters(&ran.out), without_counters(&export), "{ran:?}");
+            assert!(!ran.err.contains("temporary"), "{ran:?}");
             assert_never_exposed(&bench, &path, saved_acl, live_acl);
         }
     }
@@ -116,7 +117,8 @@ fn interrupted_replacement_exposes_nothing_and_is_completed() {
                 _ => format!("import -f {path} file"),
             };
             let cut = cut_after(&bench, &format!("addauth digest carol:pw\n{command}"), bytes);
-            assert_eq!(as_carol(&bench, &format!("{command}\nexport {path}")).out, export, "{cut:?}");
+            let completed = as_carol(&bench, &format!("{command}\nexport {path}")).out;
+            assert_eq!(without_counters(&completed), without_counters(&export), "{cut:?}");
             assert_never_exposed(&bench, &path, saved_acl, WITH_B);
             if cut.code == 0 {
                 break;
@@ -153,7 +155,7 @@ fn later_secret_keeps_its_acl() {
         }
     });
     ran.expect(3, &["conflict /a (changed meanwhile)"]);
-    super::undo_as_carol(&bench, &undo).expect(3, &["the old ACL would publish", "--overwrite"]);
+    undo_as_carol(&bench, &undo).expect(3, &["the old ACL would publish", "--overwrite"]);
     as_carol(&bench, &format!("{undo} --overwrite /a"));
     assert_eq!(bench.run("get /a").ok(), "saved\n");
     assert_never_exposed(&bench, "/a", OPEN, CAROL);

@@ -305,7 +305,9 @@ fn client_without_a_login_never_gets_at_a_protected_znode() {
                 cut_after(&bench, &format!("{dave}\n{line}"), 9000).fails(1, "temporary ACL entry");
             }
             // Of two logins, only one gets the entry.
-            bench.script(&format!("addauth digest shared:pw\n{dave}\n{line}")).ok();
+            let ran = bench.script(&format!("addauth digest shared:pw\n{dave}\n{line}"));
+            // The second undo cannot read the children that the first has created.
+            ran.expect(if command.is_none() { 3 } else { 0 }, &[]);
             assert_eq!(without_counters(&as_carol(&bench, "export /vault").out), without_counters(&saved));
         }
         bench
