@@ -5,6 +5,8 @@ use support::{Client, Kind, Settings, client, tree};
 use zkfast_wire::{Acl, OpCode};
 
 const PARENTS: usize = 400;
+/// Unoptimized, the undo of the chain takes 0.7 s. Work for each pair of its levels takes over 20 s.
+const CPU_SECONDS_MAX: u32 = 8;
 
 fn bench() -> Bench {
     Bench::of(Kind::Zkfast, &Settings { tick_ms: 2000, snap_count: 100_000, ..Settings::default() })
@@ -43,7 +45,8 @@ fn delete_app(bench: &Bench) -> String {
 fn cost(bench: &Bench, words: &str, has_extensions: bool) -> (u64, u64) {
     let flushes = || bench.server.monitor("zk_cnt_fsynctime").unwrap().parse::<u64>().unwrap();
     let (relay, before, mut pieces) = (Relay::to(bench.server.address, 1 << 20), flushes(), 0);
-    let line = format!("export ZKFAST_LOGIN=carol:pw ZKFAST_SERVER={}; zkfast {words}", relay.address());
+    let line = format!("export ZKFAST_LOGIN=carol:pw ZKFAST_SERVER={}", relay.address());
+    let line = format!("{line}; ulimit -t {CPU_SECONDS_MAX}; zkfast {words}");
     let ran = relay.run(typed(bench.home.path(), &line), |piece| {
         pieces += 1;
         if !has_extensions && let Some(offset) = piece.windows(11).position(|bytes| bytes == b"zkfast-same") {
@@ -117,15 +120,15 @@ fn existing_parents_are_compared_and_changed_in_few_round_trips() {
     assert_eq!(client.children("/app/p399", false).unwrap().0, ["n0000000001"]);
 }
 
-/// Danger: the undo of a deep chain waits at each level.
+/// Danger: the undo of a deep chain waits at each level, or visits all ancestors of each.
 #[test]
-fn chain_returns_in_few_round_trips() {
+fn chain_returns_in_linear_time() {
     let bench = bench();
-    let paths = Vec::from_iter((0..1000).map(|depth| format!("/app{}", "/d".repeat(depth))));
+    let paths = Vec::from_iter((0..2000).map(|depth| format!("/app{}", "/d".repeat(depth))));
     let mut culprit = bench.server.client(40_000);
     bench.server.client(40_000).call_all(paths.iter().map(|path| create(path, 0)));
     culprit.call_all(paths.iter().rev().map(|path| delete(path)));
     let (_, round_trips) = cost(&bench, &format!("undo /app data --by {}", culprit.session), true);
-    assert!(round_trips <= 100, "{round_trips}");
-    culprit.exists(&paths[999], false).unwrap();
+    assert!(round_trips <= 500, "{round_trips}");
+    culprit.exists(&paths[1999], false).unwrap();
 }
