@@ -76,7 +76,8 @@ fn export_lines(visitor: &mut Visitor, root: &str, bytes_max: usize) -> Result<V
             return Err(forbidden("see its password digests, which an import needs"));
         }
         let relative_path = path::relative(root, &path).unwrap_or("/");
-        put_line(&mut file, &ExportLine::node(relative_path, node.data(), node.acl()));
+        let counter = node.persisted().cversion.max(0).cast_unsigned();
+        put_line(&mut file, &ExportLine::node(relative_path, node.data(), counter, node.acl()));
         nodes += 1;
         let is_too_large = |pending: &[String], pending_bytes: usize| {
             file.len() + pending_bytes.max(pending.len() * LINE_BYTES_MIN) > bytes_max

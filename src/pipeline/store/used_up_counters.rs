@@ -44,7 +44,7 @@ pub(super) fn remedy(parent: &str) -> String {
     format!(
         "Let the application use another parent, or stop it and recreate this one once it has no children. \
          For that, set ZKFAST_SERVER to this server's HOST:PORT, and run: zkfast cli export -f {path} {file} \
-         && zkfast cli delete {path} && zkfast cli import {path} {file}"
+         && zkfast cli delete {path} && zkfast cli import -counter-max 0 {path} {file}"
     )
 }
 

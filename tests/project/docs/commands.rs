@@ -21,7 +21,7 @@ const CARGO: &[&str] = &[
 ];
 const VERSUS: &str = "loadgen/src/bin/versus/main.rs";
 const SIMULATOR: &str = "tests/simulators/endless.rs";
-const SHELL_HELP: [&str; 2] = ["crates/tools/src/shell/options.rs", "crates/tools/src/shell/restore.rs"];
+const SHELL_HELP: [&str; 2] = ["crates/tools/src/shell/options.rs", "crates/tools/src/shell/restore/mod.rs"];
 const COMPARE: &str = "benches/compare";
 const JOBS: &str = "benches/jobs";
 const TESTS: &str = "tests/run";

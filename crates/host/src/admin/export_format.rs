@@ -14,9 +14,21 @@ pub enum ExportLine<'a> {
     /// The first line.
     Header { format: &'static str, version: u64, root: &'a str },
     /// A node whose data is UTF-8 or null.
-    Text { path: &'a str, data: Option<&'a str>, acl: Vec<AclJson<'a>> },
+    Text {
+        path: &'a str,
+        data: Option<&'a str>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        counter: Option<u32>,
+        acl: Vec<AclJson<'a>>,
+    },
     /// A node with other data.
-    Binary { path: &'a str, data_base64: String, acl: Vec<AclJson<'a>> },
+    Binary {
+        path: &'a str,
+        data_base64: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        counter: Option<u32>,
+        acl: Vec<AclJson<'a>>,
+    },
     /// The last line, by which an import knows that the file is complete.
     Trailer { nodes: u64, ephemerals: u64 },
 }
@@ -26,14 +38,18 @@ impl<'a> ExportLine<'a> {
         Self::Header { format: FORMAT, version: VERSION, root }
     }
 
-    /// The line of a znode. Data that is not UTF-8 is encoded in Base64.
-    pub fn node(path: &'a str, data: Option<&'a [u8]>, acl: &'a [Acl<'_>]) -> Self {
-        let acl = acl_json(acl);
+    /// The line of a znode. Data that is not UTF-8 is encoded in Base64. `counter` is the number of its next
+    /// sequential child, and is left out if it is 0.
+    pub fn node(path: &'a str, data: Option<&'a [u8]>, counter: u32, acl: &'a [Acl<'_>]) -> Self {
+        let (counter, acl) = ((counter > 0).then_some(counter), acl_json(acl));
         match data.map(str::from_utf8).transpose() {
-            Ok(data) => Self::Text { path, data, acl },
-            Err(_) => {
-                Self::Binary { path, data_base64: BASE64_STANDARD.encode(data.unwrap_or_default()), acl }
-            }
+            Ok(data) => Self::Text { path, data, counter, acl },
+            Err(_) => Self::Binary {
+                path,
+                data_base64: BASE64_STANDARD.encode(data.unwrap_or_default()),
+                counter,
+                acl,
+            },
         }
     }
 }

@@ -39,19 +39,15 @@ impl BulkDeletion {
         self.after.filter(|after| *after > self.before)
     }
 
-    /// The undo command without a source. `zkfast undo` then finds the `zoo.cfg` itself.
-    pub fn command(&self) -> String {
-        format!("zkfast undo {} {}", shell_word(&self.root), self.selection())
-    }
-
     /// The undo command for the files of a running server.
     pub fn command_on_server(&self, dirs: &DataDirs, server: Option<String>) -> String {
         let undo = Undo::of_server(dirs, server, Zxid::ZERO..Zxid::ZERO);
         let start = format!("zkfast undo {} {}", shell_word(&self.root), absolute_word(&undo.source));
-        undo.with_options(vec![start, self.selection()])
+        undo.with_options(vec![start, self.selection(), "--only delete".to_owned()])
     }
 
-    fn selection(&self) -> String {
+    /// The options that select all changes of the sessions in the range, whatever their kind.
+    pub fn selection(&self) -> String {
         let first = Zxid(self.before.0 + 1);
         let range = match self.last() {
             // The start of an epoch is not a transaction, and `--zxid` requires that its last zxid is in the
@@ -61,7 +57,7 @@ impl BulkDeletion {
             None => format!("--since {first}"),
         };
         let sessions = Vec::from_iter(self.sessions.iter().map(ToString::to_string)).join(",");
-        format!("{range} --by {sessions} --only delete")
+        format!("{range} --by {sessions}")
     }
 }
 

@@ -184,10 +184,12 @@ impl AccidentInverse {
         author.span.last = at;
         self.time_ms = header.time_ms;
         for path in iter::successors(Some(path), |path| Some(path::split(path)?.0)) {
-            self.nodes.entry(path.to_owned()).or_insert_with(|| {
-                self.needed_bytes += ZNODE_BYTES + 2 * path.len() as u64;
-                Default::default()
-            });
+            // A known znode's ancestors are known too.
+            if self.nodes.contains_key(path) {
+                break;
+            }
+            self.needed_bytes += ZNODE_BYTES + 2 * path.len() as u64;
+            self.nodes.insert(path.to_owned(), Default::default());
         }
     }
 }

@@ -6,7 +6,6 @@ use super::{
     state::Shell,
     syntax::{Invocation, QUOTING_ADVICE},
 };
-use serde_json::Value;
 use zkfast_client::{ChildNames, path};
 use zkfast_host::admin::export_format::acl_json;
 use zkfast_wire::{Acl, ErrorCode, Id, Perms, Request, request::SetAclRequest};
@@ -14,13 +13,12 @@ use zkfast_wire::{Acl, ErrorCode, Id, Perms, Request, request::SetAclRequest};
 /// Requests of `setAcl -R` that are in flight together.
 const BATCH: usize = 256;
 
-fn permission(letter: char) -> Option<Perms> {
-    Perms::LETTERS.iter().find(|(known, _)| *known == letter).map(|(_, bit)| *bit)
-}
-
 /// The permissions that `letters` name, or the first unknown letter.
-fn permissions(letters: &str) -> Result<Perms, char> {
-    letters.chars().try_fold(Perms(0), |all, letter| Ok(all.or(permission(letter).ok_or(letter)?)))
+pub(super) fn permissions(letters: &str) -> Result<Perms, char> {
+    letters.chars().try_fold(Perms(0), |all, letter| {
+        let (_, bit) = Perms::LETTERS.iter().find(|(known, _)| *known == letter).ok_or(letter)?;
+        Ok(all.or(*bit))
+    })
 }
 
 /// Parses `scheme:id:perms,...`. zkCli skips an invalid part (`AclParser`), so that `read` grants delete and
@@ -43,15 +41,6 @@ fn parse_entry(entry: &str) -> Result<Acl<'_>, CommandError> {
         ))
     })?;
     Ok(Acl { perms, id: Id::new(scheme, id) })
-}
-
-/// The inverse of [`acl_json`]; `None` for anything else.
-pub(super) fn from_json(value: &Value) -> Option<Vec<Acl<'static>>> {
-    let entry = |entry: &Value| {
-        let perms = permissions(entry["perms"].as_str()?).ok()?;
-        Some(Acl { perms, id: Id::new(entry["scheme"].as_str()?, entry["id"].as_str()?).into_owned() })
-    };
-    value.as_array()?.iter().map(entry).collect()
 }
 
 /// A string as a jute record prints it (`ToStringOutputArchive`).

@@ -138,7 +138,7 @@ pub(super) const COMMANDS: &[ShellCommand] = &[
     command("help", "[command]", "List the commands, or explain one", help).at_most(1).local(),
     command("history", "", "List the last commands", history).local(),
     command("import", "[-f] path file", "Create a subtree from an export; -f overwrites existing nodes", import::run)
-        .takes(&["f", "counter-max:"], 2).more_help("\n -counter-max n   Raise sequence counters up to this value"),
+        .takes(&["f", "counter-max:"], 2).more_help("\n -counter-max n   Raise sequence counters up to this value; 0 discards the saved ones"),
     command("listquota", "path", "Print a quota and what is used of it", quota::list).takes(&[], 1),
     command("ls", "[-s] [-w] [-R] path", "List a node's children; with -R, all below it", nodes::ls).takes(&["s", "w", "R"], 1).at_most(2),
     command("multi", "", "Begin a transaction of create, set, delete and check commands", transaction::begin)

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer};
 use std::{borrow::Cow, rc::Rc};
 use zkfast_client::path;
 use zkfast_host::admin::export_format::{FORMAT, VERSION, acl_json};
-use zkfast_wire::{Acl, Id, Perms};
+use zkfast_wire::{Acl, Id};
 
 /// The longest line. A value of 1 MiB takes up to 6 MiB as JSON, and some servers allow larger ones.
 const LINE_BYTES_MAX: usize = 256 << 20;
@@ -65,7 +65,7 @@ struct AclFields {
 impl AclFields {
     /// `None` if a letter is unknown.
     fn into_entry(self) -> Option<Acl<'static>> {
-        let perms = self.perms.chars().try_fold(Perms(0), |all, one| Some(all.or(acl::permission(one)?)))?;
+        let perms = acl::permissions(&self.perms).ok()?;
         let entry = Acl { perms, id: Id::new(&self.scheme, &self.id).into_owned() };
         // The constant is copied without an allocation.
         Some(if entry == Acl::OPEN { Acl::OPEN } else { entry })
