@@ -81,7 +81,7 @@ pub struct Client {
     servers: Vec<ServerAddress>,
     next_server: usize,
     address_preference: AddressPreference,
-    chroot: String,
+    pub(crate) chroot: String,
     stream: Option<ClientStream<Box<dyn Duplex>>>,
     buffer: Vec<u8>,
     next_connect_at: Instant,

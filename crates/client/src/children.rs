@@ -11,13 +11,15 @@ use zkfast_wire::{
 /// A child's name, and its stat if its parent's list had that.
 pub(crate) type Child = (String, Option<Stat>);
 
-/// The children that have not been taken yet.
+/// One page of children, which are taken in order.
 #[derive(Debug, Default)]
 pub(crate) struct ChildList {
     /// The names as on the wire: each follows its length.
     encoded: Vec<u8>,
-    /// The offsets of the names, the last name first.
+    /// The offsets of the names, in sorted order.
     starts: Vec<u32>,
+    /// How many children have been taken.
+    taken: usize,
     /// The children's stats in the order of `starts`. Empty if the reply had none.
     stats: Vec<Stat>,
     /// The last name, if this is a page and more names follow it.
@@ -42,10 +44,10 @@ impl ChildList {
         // `long_reply.rs` appends one byte to a page that more names follow.
         let has_more_pages = !decoder.rest().is_empty();
         let encoded = response.body;
-        starts.sort_unstable_by(|one, other| name_at(&encoded, *other).cmp(name_at(&encoded, *one)));
+        starts.sort_unstable_by(|one, other| name_at(&encoded, *one).cmp(name_at(&encoded, *other)));
         let continues_after =
-            starts.first().filter(|_| has_more_pages).map(|last| name_at(&encoded, *last).to_vec());
-        Ok((Self { encoded, starts, stats: Vec::new(), continues_after }, stat))
+            starts.last().filter(|_| has_more_pages).map(|last| name_at(&encoded, *last).to_vec());
+        Ok((Self { encoded, starts, taken: 0, stats: Vec::new(), continues_after }, stat))
     }
 
     /// Decodes the reply to [`keeper::list_with_stats`]. `None` if the server refused the request.
@@ -54,7 +56,7 @@ impl ChildList {
         let reply = KeeperRequest::Alone(keeper::list_with_stats("")).decode_reply(body).ok()?.pop()?;
         let Ok(KeeperReply::Listing { names, stat, stats, .. }) = reply else { return None };
         let mut listed = (names.len() == stats.len()).then(|| Vec::from_iter(names.iter().zip(stats)))?;
-        listed.sort_unstable_by(|one, other| other.0.cmp(one.0));
+        listed.sort_unstable_by_key(|(name, _)| *name);
         let mut children = Self::default();
         for (name, stat) in listed {
             children.starts.push(children.encoded.len() as u32);
@@ -64,13 +66,16 @@ impl ChildList {
         Some((children, stat))
     }
 
+    /// Whether all children have been taken, also those of later pages.
     pub(crate) fn is_empty(&self) -> bool {
-        self.starts.is_empty() && self.continues_after.is_none()
+        self.taken == self.starts.len() && self.continues_after.is_none()
     }
 
     /// Once this page is used up, replaces it by the next page of `parent`. An error ends the list.
     pub(crate) fn refill(&mut self, client: &mut Client, parent: &str) -> Result<(), ClientError> {
-        let Some(after) = self.continues_after.take_if(|_| self.starts.is_empty()) else { return Ok(()) };
+        let Some(after) = self.continues_after.take_if(|_| self.taken == self.starts.len()) else {
+            return Ok(());
+        };
         *self = Self::default();
         let pending = client.submit_page(parent, false, Some(&after));
         let response = client.wait(pending)?;
@@ -86,16 +91,17 @@ impl ChildList {
         ChildNames { parent: parent.to_owned(), list }
     }
 
-    /// The name of the child that follows the next `index` children.
+    /// The name at `index` on this page, whether it is taken or not.
     pub(crate) fn name(&self, index: usize) -> Option<Cow<'_, str>> {
-        let start = self.starts.iter().rev().nth(index)?;
+        let start = self.starts.get(index)?;
         Some(String::from_utf8_lossy(name_at(&self.encoded, *start)))
     }
 
     pub(crate) fn take_next(&mut self) -> Option<Child> {
-        let name = self.name(0)?.into_owned();
-        self.starts.pop();
-        Some((name, self.stats.pop()))
+        let name = self.name(self.taken)?.into_owned();
+        let stat = self.stats.get(self.taken).copied();
+        self.taken += 1;
+        Some((name, stat))
     }
 }
 

@@ -35,7 +35,8 @@
 //! | [`Client`] | Programs without threads, and simulated crashes | Nothing is sent. | The session is left to expire. |
 //! | [`ClientSession`] | Your own event loop | It does no I/O. | The session is left to expire. |
 //!
-//! [`Walk`] reads a subtree. The crate reads no file: the caller supplies the [`rustls`] configuration and the [`sasl`] credentials.
+//! [`Walk`] reads a subtree, and [`SubtreeDeletion`] deletes one.
+//! The crate reads no file: the caller supplies the [`rustls`] configuration and the [`sasl`] credentials.
 //! For TLS, also depend on rustls 0.23 with one of its crypto providers.
 
 #![forbid(unsafe_code)]
@@ -44,6 +45,7 @@ mod addresses;
 mod blocking;
 mod children;
 mod connect_string;
+mod deletion;
 mod error;
 mod event;
 mod four_letter;
@@ -63,6 +65,7 @@ pub use addresses::AddressPreference;
 pub use blocking::{Client, ClientOptions};
 pub use children::ChildNames;
 pub use connect_string::{ConnectString, InvalidConnectString, ServerAddress};
+pub use deletion::{DeleteBatches, DeleteTarget, DeletionStep, SubtreeDeletion};
 pub use error::{ClientError, ConnectionError};
 pub use event::{ClientEvent, ClientState, RemovedWatch};
 pub use four_letter::four_letter_command_over;

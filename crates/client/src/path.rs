@@ -40,7 +40,7 @@ pub fn validate(path: &str) -> Result<(), ClientError> {
 
 /// The path of the child `name` of `parent`.
 pub fn child(parent: &str, name: &str) -> String {
-    format!("{}/{name}", parent.strip_suffix('/').unwrap_or(parent))
+    [parent.strip_suffix('/').unwrap_or(parent), "/", name].concat()
 }
 
 /// The parent and the last name of a path; `None` for the root.

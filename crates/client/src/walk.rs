@@ -1,34 +1,20 @@
 //! Reads a subtree depth first, parents before children and siblings in order, with requests pipelined.
 //!
-//! Memory holds the names of the children along the current path and a bounded number of replies. The walk is no snapshot: each
-//! node is as it was when it was read, and one that is deleted before that is left out.
+//! The walk reads ahead of its visits, across parents: see [`read_ahead`]. Its round trips grow with the
+//! depth of the subtree plus its size divided by the window. Memory holds the names of the children along
+//! the current path and a bounded number of replies. The walk is no snapshot: each node is as it was when it
+//! was read, and one that is deleted before that is left out.
 //!
-//! If Keeper's operations are enabled, a node is listed with the stats of its children, and a child that has no children itself
-//! needs no list of its own.
+//! If Keeper's operations are enabled, a node is listed with the stats of its children, and a child that has
+//! no children itself needs no list of its own.
 
-use crate::{
-    blocking::Client,
-    children::{ChildList, ChildNames},
-    error::ClientError,
-    keeper, path,
-    session::{PendingReply, Response},
-};
-use std::collections::VecDeque;
-use zkfast_wire::{Acl, ErrorCode, Request, Stat, request::PathWatch};
+mod node;
+mod read_ahead;
 
-/// The most siblings that are requested before they are visited.
-const SIBLINGS_AHEAD: usize = 64;
-/// The same for all levels together. With data of 1 MiB a node, this bounds the memory.
-const NODES_AHEAD: usize = 192;
-/// A longer list that arrives before its node is visited is dropped, and requested again. Otherwise the lists
-/// of 64 siblings would be in memory together.
-const LIST_AHEAD_BYTES_MAX: usize = 256 << 10;
-/// A node that is known to have more children is listed without their stats, which outweigh the names.
-const CHILDREN_WITH_STATS_MAX: i32 = 16_384;
-
-/// With smaller pages no stats are listed. The client may then share a full container with its server, where
-/// such a list waits seconds for memory before it is refused.
-const PAGE_BYTES_FOR_STATS: usize = 32 << 20;
+use crate::{blocking::Client, children::ChildNames, error::ClientError};
+use node::Requests;
+use read_ahead::{NodeId, ReadAhead};
+use zkfast_wire::{Acl, ErrorCode, Stat};
 
 /// The fields to read for each node, beyond its stat and the names of its children.
 #[derive(Clone, Debug, Default)]
@@ -69,214 +55,110 @@ pub struct Visit {
     pub node: Result<WalkedNode, ClientError>,
 }
 
-#[derive(Debug)]
-struct Reads {
-    options: WalkOptions,
-    /// Whether each [`Visit`] gets all names of the children. A list cannot be read in pages then.
-    copies_names: bool,
-}
-
-impl Reads {
-    fn submit_list(&self, client: &mut Client, path: &str) -> PendingReply {
-        let watch = self.options.watch;
-        match self.copies_names {
-            true => client.submit(Request::GetChildren2(PathWatch { path: path.into(), watch })),
-            false => client.submit_page(path, watch, None),
-        }
-    }
-}
-
-/// The source of a node's stat and children.
-#[derive(Debug)]
-enum Listing {
-    /// The parent's list shows that the node has no children.
-    Leaf(Stat),
-    Sent {
-        reply: PendingReply,
-        has_stats: bool,
-    },
-    Arrived {
-        reply: Result<Response, ClientError>,
-        has_stats: bool,
-    },
-    /// The node's list is long, and is requested only when the node is visited.
-    Postponed,
-}
-
-impl Listing {
-    /// Waits for the reply, and drops it if it has more than `bytes_max`.
-    fn receive(&mut self, client: &mut Client, bytes_max: usize) {
-        *self = match std::mem::replace(self, Self::Postponed) {
-            Self::Sent { reply, has_stats } => match client.wait(reply) {
-                Ok(response) if response.body.len() > bytes_max => Self::Postponed,
-                reply => Self::Arrived { reply, has_stats },
-            },
-            other => other,
-        };
-    }
-
-    fn into_children(
-        mut self,
-        client: &mut Client,
-        path: &str,
-        reads: &Reads,
-    ) -> Result<(ChildList, Stat), ClientError> {
-        self.receive(client, usize::MAX);
-        match self {
-            Self::Leaf(stat) => return Ok((ChildList::default(), stat)),
-            Self::Arrived { reply, has_stats: false } => return ChildList::of_reply(reply?),
-            Self::Arrived { reply, has_stats: true } => {
-                // The server refuses if a child is unreadable, or the list too long.
-                if let Some(listed) = ChildList::with_stats(&reply?) {
-                    return Ok(listed);
-                }
-            }
-            Self::Sent { .. } | Self::Postponed => {}
-        }
-        let pending = reads.submit_list(client, path);
-        ChildList::of_reply(client.wait(pending)?)
-    }
-}
-
-/// A node whose requests were sent, and that is not visited yet.
-#[derive(Debug)]
-struct Requested {
-    path: String,
-    children: Listing,
-    data: Option<PendingReply>,
-    acl: Option<PendingReply>,
-}
-
-/// The children of one node that have not been visited.
-#[derive(Debug)]
-struct Siblings {
-    parent: String,
-    requested: VecDeque<Requested>,
-    names: ChildList,
-}
-
-/// A walk in progress. It does not borrow the client, which may do other work between steps.
+/// A walk in progress. It does not borrow the client, which may do other work between steps: no request of
+/// the walk is in flight then.
 #[derive(Debug)]
 pub struct Walk {
-    reads: Reads,
-    root: Option<String>,
-    levels: Vec<Siblings>,
-    /// The number of [`Requested`] nodes on all levels.
-    requested_count: usize,
+    ahead: ReadAhead,
+    /// The root, until it is visited.
+    root: Option<NodeId>,
+    /// The visited nodes whose children are being visited, the root first.
+    ancestors: Vec<NodeId>,
+    acl_refusal: Option<ErrorCode>,
 }
 
 impl Walk {
     /// A walk that begins with `root` itself.
     pub fn new(root: &str, options: WalkOptions) -> Self {
-        let reads = Reads { options, copies_names: true };
-        Self { reads, root: Some(root.to_owned()), levels: Vec::new(), requested_count: 0 }
+        Self::of(root, Requests { options, copies_names: true, new_acl: None })
     }
 
     /// As [`Self::new`], but [`WalkedNode::children`] stays empty. That copy takes several times the walk's
     /// memory.
     pub fn without_names(root: &str, options: WalkOptions) -> Self {
-        let mut walk = Self::new(root, options);
-        walk.reads.copies_names = false;
-        walk
+        Self::of(root, Requests { options, copies_names: false, new_acl: None })
+    }
+
+    /// As [`Self::without_names`], but sets the ACL of each node before it lists the children, because the
+    /// list may need the new ACL. `version` is the expected version of each ACL, or -1.
+    ///
+    /// ACLs are set ahead of the visits, so [`Self::skip_children`] does not protect a subtree.
+    pub fn setting_acl(root: &str, acl: &[Acl<'_>], version: i32) -> Self {
+        let acl = acl.iter().map(|entry| Acl { perms: entry.perms, id: entry.id.clone().into_owned() });
+        let new_acl = Some((acl.collect(), version));
+        Self::of(root, Requests { options: WalkOptions::default(), copies_names: false, new_acl })
+    }
+
+    fn of(root: &str, requests: Requests) -> Self {
+        let (ahead, root) = ReadAhead::new(root, requests);
+        Self { ahead, root: Some(root), ancestors: Vec::new(), acl_refusal: None }
+    }
+
+    /// Why the server refused the new ACL of the node that was just visited. The walk descends all the same.
+    pub fn acl_refusal(&self) -> Option<ErrorCode> {
+        self.acl_refusal
     }
 
     /// The name at `index` on the first page of the children of the node that was just visited. `None` also
     /// if the walk does not descend below that node.
     pub fn child_name(&self, visit: &Visit, index: usize) -> Option<String> {
-        Some(self.levels.get(visit.depth)?.names.name(index)?.into_owned())
+        Some(self.ahead[*self.ancestors.get(visit.depth)?].names.name(index)?.into_owned())
     }
 
     /// The names that follow the last [`Self::child_name`].
     pub fn later_child_names(&self, visit: &Visit) -> ChildNames {
-        let level = self.levels.get(visit.depth);
-        level.map(|level| level.names.later_names(&level.parent)).unwrap_or_default()
+        let parent = self.ancestors.get(visit.depth).map(|id| &self.ahead[*id]);
+        parent.map(|parent| parent.names.later_names(&parent.path)).unwrap_or_default()
     }
 
     /// The next node; `None` after the last. A missing root is a [`Visit`] with an error.
     pub fn next(&mut self, client: &mut Client) -> Option<Visit> {
+        // A slow caller may need longer than a session timeout for the nodes of one round.
+        client.keep_alive();
         if let Some(root) = self.root.take() {
-            let requested = request(client, root, None, &self.reads);
-            return Some(self.visit(client, requested, true));
+            return Some(self.visit(client, root));
         }
         loop {
-            let level = self.levels.last_mut()?;
-            if level.requested.is_empty() {
-                if let Err(error) = level.names.refill(client, &level.parent) {
-                    let path = level.parent.clone();
-                    return Some(Visit { path, depth: self.levels.len(), is_last: true, node: Err(error) });
+            let parent_id = *self.ancestors.last()?;
+            let parent = &mut self.ahead[parent_id];
+            if let Some(child) = parent.children_ahead.pop_front() {
+                let visit = self.visit(client, child);
+                if !matches!(visit.node, Err(ClientError::Refused(ErrorCode::NO_NODE))) {
+                    return Some(visit);
                 }
-                let wanted = NODES_AHEAD.saturating_sub(self.requested_count).clamp(1, SIBLINGS_AHEAD);
-                for (name, stat) in std::iter::from_fn(|| level.names.take_next()).take(wanted) {
-                    let path = path::child(&level.parent, &name);
-                    level.requested.push_back(request(client, path, stat, &self.reads));
-                    self.requested_count += 1;
-                    if !client.state().is_connected() {
-                        break;
-                    }
-                }
-                client.keep_alive();
-                for (index, requested) in level.requested.iter_mut().enumerate() {
-                    let bytes_max = if index == 0 { usize::MAX } else { LIST_AHEAD_BYTES_MAX };
-                    requested.children.receive(client, bytes_max);
-                }
-            }
-            let Some(requested) = level.requested.pop_front() else {
-                self.levels.pop();
-                continue;
-            };
-            self.requested_count -= 1;
-            let is_last = level.requested.is_empty() && level.names.is_empty();
-            let visit = self.visit(client, requested, is_last);
-            if visit.node.as_ref().err() != Some(&ClientError::Refused(ErrorCode::NO_NODE)) {
-                return Some(visit);
+            } else if let Err(error) = parent.names.refill(client, &parent.path) {
+                self.acl_refusal = None;
+                let (path, depth) = (parent.path.clone(), self.ancestors.len());
+                return Some(Visit { path, depth, is_last: true, node: Err(error) });
+            } else if parent.names.is_empty() {
+                self.ancestors.pop();
+                self.ahead.remove_subtree(parent_id);
+            } else {
+                self.ahead.read_round(client);
             }
         }
     }
 
     /// Leaves out the subtree below the node that was just visited.
     pub fn skip_children(&mut self, visit: &Visit) {
-        self.levels.truncate(visit.depth);
-    }
-
-    fn visit(&mut self, client: &mut Client, requested: Requested, is_last: bool) -> Visit {
-        let Requested { path, children, data, acl } = requested;
-        let depth = self.levels.len();
-        let node = children.into_children(client, &path, &self.reads).and_then(|(children, stat)| {
-            let data = data.map(|data| client.wait(data)?.data()).transpose()?;
-            let acl = acl.map(|acl| client.wait(acl)?.acl()).transpose()?;
-            let (data, stat) = data.unwrap_or((None, stat));
-            let copies = (0..).map_while(|index| children.name(index).filter(|_| self.reads.copies_names));
-            let names = copies.map(String::from).collect();
-            if !children.is_empty() && self.reads.options.depth_max.is_none_or(|depth_max| depth < depth_max)
-            {
-                self.levels.push(Siblings {
-                    parent: path.clone(),
-                    requested: VecDeque::new(),
-                    names: children,
-                });
-            }
-            Ok(WalkedNode { stat, children: names, data, acl: acl.map(|(acl, _)| acl).unwrap_or_default() })
-        });
-        Visit { path, depth, is_last, node }
-    }
-}
-
-/// Sends the requests for one node. `stat` is from its parent's list, if that had stats.
-fn request(client: &mut Client, path: String, stat: Option<Stat>, reads: &Reads) -> Requested {
-    let options = &reads.options;
-    let read = PathWatch { path: path.as_str().into(), watch: false };
-    let is_wide = stat.is_some_and(|stat| stat.num_children > CHILDREN_WITH_STATS_MAX);
-    let is_short_of_memory = client.page_bytes < PAGE_BYTES_FOR_STATS;
-    let children = match stat {
-        Some(stat) if stat.num_children == 0 => Listing::Leaf(stat),
-        // A watch needs a request for each node.
-        _ if !options.watch && !is_wide && !is_short_of_memory && client.offers(keeper::LIST_WITH_STATS) => {
-            Listing::Sent { reply: client.submit_keeper(keeper::list_with_stats(&path)), has_stats: true }
+        for id in self.ancestors.drain(visit.depth.min(self.ancestors.len())..).rev() {
+            self.ahead.remove_subtree(id);
         }
-        _ if is_wide => Listing::Postponed,
-        _ => Listing::Sent { reply: reads.submit_list(client, &path), has_stats: false },
-    };
-    let data = options.data.then(|| client.submit(Request::GetData(read)));
-    let acl = options.acl.then(|| client.submit(Request::GetAcl(path.as_str().into())));
-    Requested { path, children, data, acl }
+    }
+
+    fn visit(&mut self, client: &mut Client, id: NodeId) -> Visit {
+        while !self.ahead[id].is_read() {
+            self.ahead.read_round(client);
+        }
+        self.ahead.release(id);
+        let node = &mut self.ahead[id];
+        self.acl_refusal = node.acl_refusal;
+        let visit = node.take_visit();
+        if visit.node.is_ok() && !(node.names.is_empty() && node.children_ahead.is_empty()) {
+            self.ancestors.push(id);
+        } else {
+            self.ahead.remove_subtree(id);
+        }
+        visit
+    }
 }

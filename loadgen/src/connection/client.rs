@@ -3,11 +3,13 @@
 
 use crate::{
     connection::hosts::Host,
-    workload::operation::{Mode, literal, put_create, put_delete, put_read},
+    workload::operation::{Mode, literal, put_create, put_read},
 };
 use anyhow::{anyhow, bail};
 use std::{collections::VecDeque, io, net::TcpStream, time::Duration};
-use zkfast_client::{ClientError, ConnectionError, PendingReply, SessionOptions, four_letter_command_over};
+use zkfast_client::{
+    ClientError, ConnectionError, PendingReply, SessionOptions, SubtreeDeletion, four_letter_command_over,
+};
 use zkfast_wire::{ErrorCode, OpCode, RequestHeader, SessionId, Stat, frame, jute::Decoder};
 
 /// The default `jute.maxbuffer`: the largest request that a server accepts.
@@ -15,6 +17,9 @@ pub(crate) const REQUEST_BYTES_USUAL: usize = 0xF_FFFF;
 /// Continues a message about a request above [`REQUEST_BYTES_USUAL`].
 pub(crate) const TOO_LARGE: &str = "and a server refuses those above its jute.maxbuffer, which is 1 MiB unless it was raised: raise it there, or use \
      smaller values (--value, --multi-parts)";
+/// The deletes in one multi of the clean-up, and its length.
+const DELETE_BATCH: usize = 100;
+const DELETE_BYTES_MAX: usize = 15 << 10;
 /// How long a server may take to answer a request before it counts as dead.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for the TCP connection and for the handshake.
@@ -150,42 +155,17 @@ impl Client {
         }
     }
 
-    /// Deletes a znode and its descendants, deepest first.
+    /// Deletes a znode and its descendants, if it exists.
     pub fn delete_tree(&mut self, root: &str) -> anyhow::Result<()> {
-        let mut found: Vec<String> = vec![root.to_owned()];
-        let mut level = 0..1;
-        while !level.is_empty() {
-            let (mut below, mut broken) = (Vec::new(), None);
-            self.pipeline(
-                &found[level],
-                OpCode::GetChildren,
-                |path, out| put_read(out, literal(path), false),
-                |parent, code, body| match (code, Decoder::new(body).texts("GetChildrenResponse.children")) {
-                    (ErrorCode::OK, Ok(names)) => {
-                        below.extend(names.iter().map(|name| format!("{parent}/{name}")))
-                    }
-                    (ErrorCode::OK, Err(error)) => broken = Some(error),
-                    // The znode is already gone, for example because it was ephemeral.
-                    _ => {}
-                },
-            )?;
-            if let Some(error) = broken {
-                return Err(error.into());
+        let mut deletion = SubtreeDeletion::of_root(root, DELETE_BATCH, DELETE_BYTES_MAX);
+        while let Some(step) = deletion.step(&mut self.session) {
+            match step.failure {
+                None => {}
+                Some((path, ClientError::Refused(code))) => bail!("cannot delete {path}: {code}"),
+                Some((_, error)) => return Err(self.explain(OpCode::Delete, &error)),
             }
-            level = found.len()..found.len() + below.len();
-            found.append(&mut below);
         }
-        let mut refused = None;
-        self.pipeline(
-            found.iter().rev(),
-            OpCode::Delete,
-            |path, out| put_delete(out, literal(path)),
-            |path, code, _| match code {
-                ErrorCode::OK | ErrorCode::NO_NODE => {}
-                code => refused = Some((path, code)),
-            },
-        )?;
-        refused.map_or(Ok(()), |(path, code)| bail!("cannot delete {path}: {code}"))
+        Ok(())
     }
 
     /// Ends the session, so that the server need not expire it.

@@ -14,7 +14,7 @@ use std::{
     thread,
 };
 use zkfast_wire::{
-    ErrorCode, OpCode, Request, SessionId, Stat, Xid, Zxid, frame,
+    ErrorCode, MultiResult, OpCode, Request, SessionId, Stat, Xid, Zxid, frame,
     handshake::{ConnectRequest, ConnectResponse},
     jute::{Decoder, put_text},
     reply::{self, Reply, ReplyHeader},
@@ -391,7 +391,15 @@ impl Fake {
                 let below = nodes.by_path.keys().filter_map(|path| path.strip_prefix(&parent));
                 let names =
                     below.filter(|name| !name.contains('/')).map(|name| name.to_owned().into()).collect();
-                encode(Reply::Names(names))
+                match request {
+                    Request::GetChildren(_) => encode(Reply::Names(names)),
+                    _ => encode(Reply::NamesStat(names, nodes.by_path[read.path.as_ref()].1)),
+                }
+            }
+            // The clean-up's deletes.
+            Request::Multi(parts) if parts.iter().all(|part| matches!(part, Request::Delete(_))) => {
+                parts.iter().for_each(|part| _ = self.act(nodes, part, zxid, session, wire));
+                encode(Reply::Multi(parts.iter().map(|_| MultiResult::Deleted).collect()))
             }
             Request::Ping | Request::CloseSession => (ErrorCode::OK, None),
             Request::Sync(path) => encode(Reply::Path(path.clone())),

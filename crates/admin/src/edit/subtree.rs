@@ -13,8 +13,7 @@
 //! would keep the deleted znodes in memory.
 
 use super::{
-    OUTCOME_UNKNOWN, REQUEST_HEADER_BYTES, code_to_result, connect_as, editor_identities, open_session,
-    parked::DeletionKey,
+    OUTCOME_UNKNOWN, code_to_result, connect_as, editor_identities, open_session, parked::DeletionKey,
 };
 use crate::{
     content::{Answer, HttpError, json},
@@ -30,13 +29,13 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use zkfast_client::{Client, path};
+use zkfast_client::{Client, DeleteBatches, DeleteTarget, path};
 use zkfast_host::history::{
     selection::session_range,
     undo_command::{BulkDeletion, settled_zxid},
 };
 use zkfast_tree::path::ZOOKEEPER;
-use zkfast_wire::{ErrorCode, Request, SessionId, Zxid, request::PathVersion};
+use zkfast_wire::{ErrorCode, SessionId, Zxid};
 
 /// No multi begins after this time, except the first. The page waits for 30 s.
 const REQUEST_TIME: Duration = Duration::from_secs(2);
@@ -47,8 +46,6 @@ const ROUND_BYTES: usize = 256 << 10;
 const MULTI_ZNODES: usize = 64;
 /// Requests from 16 KiB wait while the memory pool is empty.
 const MULTI_BYTES: usize = 15 << 10;
-/// The bytes that a multi adds to each path: a header, the length and a version. Its end marker is shorter.
-const DELETE_OVERHEAD_BYTES: usize = 9 + 4 + 4;
 /// The longest pause after a multi.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
@@ -56,6 +53,12 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 struct Target {
     path: String,
     data_bytes: usize,
+}
+
+impl DeleteTarget for Target {
+    fn path(&self) -> &str {
+        &self.path
+    }
 }
 
 /// The znodes that one request has deleted.
@@ -167,7 +170,13 @@ async fn delete(call: HttpCall<'_>, report: &mut Report) -> Result<Remains, Http
         client,
         top: top.to_owned(),
         through,
-        multi_bytes_max: MULTI_BYTES.min(service.request_bytes_max()),
+        batches: DeleteBatches {
+            nodes_max: MULTI_ZNODES,
+            bytes_max: MULTI_BYTES.min(service.request_bytes_max()),
+            // The server is on this host, and a pause follows each multi.
+            in_flight: 1,
+            splits_on: is_race,
+        },
         until: Instant::now() + REQUEST_TIME,
         deleted: Deleted::default(),
     };
@@ -208,7 +217,7 @@ struct Deletion {
     top: String,
     /// Znodes that were created after this zxid stay.
     through: Zxid,
-    multi_bytes_max: usize,
+    batches: DeleteBatches,
     until: Instant,
     deleted: Deleted,
 }
@@ -223,9 +232,7 @@ impl Deletion {
         drop(visitor);
         let mut rest = &targets[..];
         while !rest.is_empty() {
-            let multi;
-            (multi, rest) = rest.split_at(self.multi_length(rest));
-            self.delete(multi)?;
+            self.delete_first(&mut rest)?;
             // Half of the time is left to other clients.
             thread::sleep(busy_since.elapsed().min(PAUSE_MAX));
             busy_since = Instant::now();
@@ -261,51 +268,26 @@ impl Deletion {
         flow?.break_value().flatten().map_or(Ok(targets), Err)
     }
 
-    /// How many of the first `targets` fit into one request; at least one.
-    fn multi_length(&self, targets: &[Target]) -> usize {
-        let mut bytes = REQUEST_HEADER_BYTES + DELETE_OVERHEAD_BYTES;
-        let fitting = targets.iter().take(MULTI_ZNODES).take_while(|target| {
-            bytes += target.path.len() + DELETE_OVERHEAD_BYTES;
-            bytes <= self.multi_bytes_max
-        });
-        fitting.count().max(1)
-    }
-
-    fn delete(&mut self, targets: &[Target]) -> Result<(), HttpError> {
-        let unknown = |_| HttpError::from(OUTCOME_UNKNOWN);
-        let pending = self.client.submit_verbatim(&Request::Multi(targets.iter().map(request).collect()));
-        let response = self.client.wait(pending).map_err(unknown)?;
-        let failed =
-            if response.code.is_ok() { response.failed_part() } else { Ok(Some((0, response.code))) };
-        match failed.map_err(unknown)? {
-            None => {
-                targets.iter().for_each(|target| self.count(target));
-                return Ok(());
-            }
-            // Another client has deleted one of them, or added a child.
-            Some((_, ErrorCode::NO_NODE | ErrorCode::NOT_EMPTY)) => {}
-            Some((index, code)) => return Err(refused(&targets[index], code)),
-        }
-        let pending = Vec::from_iter(targets.iter().map(|one| self.client.submit_verbatim(&request(one))));
+    fn delete_first(&mut self, targets: &mut &[Target]) -> Result<(), HttpError> {
         let mut outcome = Ok(());
-        for (target, pending) in targets.iter().zip(pending) {
-            match self.client.wait(pending).map_err(unknown)?.code {
-                ErrorCode::OK => self.count(target),
-                ErrorCode::NO_NODE | ErrorCode::NOT_EMPTY => {}
-                code => outcome = outcome.and(Err(refused(target, code))),
+        for (target, reply) in self.batches.delete_first(&mut self.client, targets) {
+            match reply.map_err(|error| error.code()) {
+                Ok(()) => {
+                    self.deleted.deleted_znodes += 1;
+                    self.deleted.deleted_bytes += target.data_bytes as u64;
+                }
+                Err(Some(code)) if is_race(code) => {}
+                Err(Some(code)) => outcome = outcome.and(Err(refused(target, code))),
+                Err(None) => return Err(OUTCOME_UNKNOWN.into()),
             }
         }
         outcome
     }
-
-    fn count(&mut self, target: &Target) {
-        self.deleted.deleted_znodes += 1;
-        self.deleted.deleted_bytes += target.data_bytes as u64;
-    }
 }
 
-fn request(target: &Target) -> Request<'_> {
-    Request::Delete(PathVersion { path: target.path.as_str().into(), version: -1 })
+/// Whether another client has deleted the znode, or added a child.
+fn is_race(code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::NO_NODE | ErrorCode::NOT_EMPTY)
 }
 
 fn refused(target: &Target, code: ErrorCode) -> HttpError {

@@ -9,15 +9,13 @@ use super::{
     undo_advice::UndoAdvice,
 };
 use std::io::{self, IsTerminal};
-use zkfast_client::{ClientError, Visit, Walk, WalkOptions, WalkedNode, path};
-use zkfast_wire::{ErrorCode, Request, SessionId, request::PathVersion};
+use zkfast_client::{ClientError, SubtreeDeletion, Visit, Walk, WalkOptions, WalkedNode, path};
+use zkfast_wire::{ErrorCode, SessionId};
 
 /// Deletions in one multi, as in zkCli.
 pub(super) const DELETE_BATCH: i32 = 1000;
 /// Bytes of paths in one multi of `deleteall`: half of what a server takes by default.
 const DELETE_BYTES_MAX: usize = 512 << 10;
-/// What a multi adds to the path of each deletion: a header, the length and a version.
-const DELETE_OVERHEAD_BYTES: usize = 9 + 4 + 4;
 /// The memory for the paths that `deleteall` has listed. A larger subtree is listed twice.
 const KEPT_BYTES_MAX: usize = 2 << 20;
 
@@ -85,41 +83,16 @@ fn delete_subtree(shell: &mut Shell, invocation: &Invocation, may_have_deleted: 
             nodes.push((depth, path));
         }
     }
+    drop(walk);
+    shell.output.progress.end();
     if bytes > KEPT_BYTES_MAX {
         drop(nodes);
-        shell.output.progress.end();
-        return delete_while_walking(shell, invocation.path(), batch_size, may_have_deleted);
+        let deletion =
+            SubtreeDeletion::of_root(invocation.path(), batch_size.max(1) as usize, DELETE_BYTES_MAX);
+        return run_deletion(shell, deletion, batch_size, may_have_deleted);
     }
     nodes.sort_by_key(|(depth, _)| *depth);
     delete_paths(shell, nodes.iter().rev().map(|(_, path)| path.as_str()), batch_size, may_have_deleted)
-}
-
-/// Deletes each node after its subtree has been listed and deleted.
-fn delete_while_walking(
-    shell: &mut Shell,
-    root: &str,
-    batch_size: i32,
-    may_have_deleted: &mut bool,
-) -> CommandResult {
-    let mut walk = Walk::without_names(root, WalkOptions::default());
-    let (mut ancestors, mut finished, mut bytes) = (Vec::new(), Vec::new(), 0);
-    while let Some(Visit { path, depth, node, .. }) = shell.next_node(&mut walk)? {
-        node.at(&path)?;
-        finished.extend(ancestors.drain(depth..).rev());
-        bytes += path.len();
-        ancestors.push(path);
-        if finished.len() >= batch_size.max(1) as usize || bytes >= KEPT_BYTES_MAX {
-            delete_paths(shell, finished.iter().map(String::as_str), batch_size, may_have_deleted)?;
-            finished.clear();
-            bytes = 0;
-        }
-    }
-    delete_paths(
-        shell,
-        finished.iter().chain(ancestors.iter().rev()).map(String::as_str),
-        batch_size,
-        may_have_deleted,
-    )
 }
 
 /// Deletes nodes in the given order, in atomic batches. Sets `may_have_deleted` unless it is certain that no
@@ -130,50 +103,28 @@ pub(super) fn delete_paths<'a>(
     batch_size: i32,
     may_have_deleted: &mut bool,
 ) -> CommandResult {
-    let mut paths = paths.peekable();
-    while paths.peek().is_some() {
-        shell.check_interrupt()?;
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while batch.len() < batch_size.max(1) as usize
-            && bytes < DELETE_BYTES_MAX
-            && let Some(path) = paths.next()
-        {
-            bytes += shell.servers.chroot.len() + path.len() + DELETE_OVERHEAD_BYTES;
-            batch.push(path);
-        }
-        match delete_batch(shell, &batch, may_have_deleted) {
-            Err(error) if batch_size > 0 && error.code().is_some() => {
-                shell.output.note("Failed to delete some node(s) in the subtree!");
-                return Err(error);
-            }
-            outcome => outcome?,
-        }
-    }
-    Ok(())
+    let deletion =
+        SubtreeDeletion::of_paths(paths.map(str::to_owned), batch_size.max(1) as usize, DELETE_BYTES_MAX);
+    run_deletion(shell, deletion, batch_size, may_have_deleted)
 }
 
-fn delete_batch(shell: &Shell, paths: &[&str], may_have_deleted: &mut bool) -> CommandResult {
-    let delete =
-        |path: &&'_ str| Request::Delete(PathVersion { path: (*path).to_owned().into(), version: -1 });
-    let mut client = shell.client();
-    let response = client.call(Request::Multi(paths.iter().map(delete).collect()));
-    let failed = response.and_then(|response| response.failed_part());
-    *may_have_deleted |=
-        matches!(failed, Ok(None | Some((_, ErrorCode::NO_NODE))) | Err(ClientError::Connection(_)));
-    match failed.at(paths[0])? {
-        None => Ok(()),
-        // Some nodes, such as ephemeral ones, were deleted meanwhile.
-        Some((_, ErrorCode::NO_NODE)) => {
-            let pending: Vec<_> = paths.iter().map(|path| client.submit(delete(path))).collect();
-            for (path, pending) in paths.iter().zip(pending) {
-                let response = client.wait(pending).at(path)?;
-                if response.code != ErrorCode::NO_NODE {
-                    response.done().at(path)?;
-                }
+fn run_deletion(
+    shell: &mut Shell,
+    mut deletion: SubtreeDeletion<'_>,
+    batch_size: i32,
+    may_have_deleted: &mut bool,
+) -> CommandResult {
+    loop {
+        shell.check_interrupt()?;
+        let Some(step) = deletion.step(&mut shell.client()) else { return Ok(()) };
+        *may_have_deleted |= step.deleted > 0 || step.is_unconfirmed;
+        if let Some((path, error)) = step.failure {
+            if batch_size > 0 && error.code().is_some() {
+                shell.output.note("Failed to delete some node(s) in the subtree!");
             }
-            Ok(())
+            return Err(error).at(&path);
         }
-        Some((index, code)) => Err(CommandError::refused(code, paths.get(index).unwrap_or(&paths[0]))),
+        (0..step.deleted).try_for_each(|_| shell.output.count_node())?;
     }
 }
 
