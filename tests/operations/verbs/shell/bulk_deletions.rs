@@ -146,7 +146,7 @@ fn terminal_asks_before_a_doubtful_deletion_and_shows_the_undo_of_deleteall() {
     let (terminal, address) = (open_shell(&bench), bench.server.address);
     let question = format!("Type 'yes' to delete on {address}:");
     for (command, answer, prompt) in
-        [("find / -delete", "no", "1]"), ("find /app/b -data '' -delete", "yes", "2]")]
+        [("find / -delete", "no", "1]"), ("find /app/b -name * -delete", "yes", "2]")]
     {
         terminal.keys(&[command, "Enter"]);
         terminal.shows(&question);
@@ -199,8 +199,7 @@ fn escaped_negation_excludes() {
 fn script_is_warned_and_proceeds() {
     let bench = Bench::new();
     bench.script("create -p /app/a x\ncreate /app/b\ncreate /other").ok();
-    let ran = bench.script("find /app -data '' -delete\nfind /app -delete");
-    let warnings = ["Warning: -data '' names no text", "Warning: no test excludes a node"];
-    assert!(ran.expect(0, &warnings).out.starts_with("/app/a\n"));
+    let ran = bench.script("find /app -mindepth 1 -delete");
+    assert_eq!(ran.expect(0, &["Warning: no test excludes a node"]).out, "/app/a\n/app/b\n");
     assert_eq!(bench.run("deleteall /other").text(), "");
 }

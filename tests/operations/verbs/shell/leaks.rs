@@ -34,7 +34,7 @@ fn removes_only_unused_matches(kind: Kind) {
     app.create("/app/leak-held/leak-holder", b"", 1).expect("a lock");
     assert_eq!(bench.run("find /app -ctime +0").ok() + &bench.run("find /app -mmin +30").ok(), "");
     assert_eq!(bench.run("find /app -name leak-?? -mindepth 2 -cmin -30").ok(), "");
-    assert_eq!(bench.run("find /app -name leak-? -empty -mtime 0").ok(), "/app/leak-tree/leak-a/leak-b\n");
+    assert_eq!(bench.run("find /app -name leak-? -leaf -mtime 0").ok(), "/app/leak-tree/leak-a/leak-b\n");
     assert_eq!(bench.run("find /app -name leak-? -name *b").ok(), "/app/leak-tree/leak-a/leak-b\n");
     bench.run("find -delete").fails(1, "name the path");
 
@@ -128,7 +128,7 @@ fn spares_lock_on_full_tree(are_parents: bool) {
             }
         });
         let _end = SetOnDrop(&is_over);
-        bench.run("find /app -mindepth 1 -empty -delete")
+        bench.run("find /app -mindepth 1 -leaf -delete")
     });
     assert_eq!(ran.ok().lines().count(), leaked);
     assert_eq!(bench.run("ls /app").ok(), "[lock]\n");
@@ -161,7 +161,7 @@ fn find_spares_a_node_that_changes_after_its_test() {
     let lists = || bench.server.monitor("zk_cnt_app_read_per_namespace").unwrap_or_default();
     let before = lists();
     let ran = thread::scope(|scope| {
-        let command = scope.spawn(|| bench.run("find /app -empty -delete"));
+        let command = scope.spawn(|| bench.run("find /app -leaf -delete"));
         // One read finds the start, and one lists the children with their stats.
         support::await_that("the tests", || lists().parse().unwrap_or(0) >= before.parse().unwrap_or(0) + 2);
         app.set("/app/b", b"new", -1).expect("the znode");
@@ -181,7 +181,7 @@ fn find_spares_lock_parents_if_the_probe_is_refused() {
     let login = "addauth digest carol:pw\n";
     let tree = "create -p /app/lock/x\ndelete /app/lock/x\ncreate /app/job\n";
     bench.script(&format!("{login}{tree}setAcl /zookeeper auth::cdrwa,world:anyone:r")).ok();
-    let command = "find /app -mindepth 1 -empty -delete";
+    let command = "find /app -mindepth 1 -leaf -delete";
     assert_eq!(bench.run(command).expect(1, &["the tree may be full: 1.", "login"]).out, "/app/job\n");
     assert_eq!(bench.script(&format!("{login}{command}")).ok(), "/app/lock\n");
 }
@@ -196,10 +196,10 @@ fn find_negates_and_tests_paths_and_sizes() {
     bench.script(&tree).ok();
     for (tests, expected) in [
         ("-path /t/lo*", "/t/locks /t/locks/a /t/locks/a/b"),
-        ("! -path /t/locks* -empty", "/t/[a] /t/counter /t/large"),
+        ("! -path /t/locks* -leaf", "/t/[a] /t/counter /t/large"),
         ("! -empty ! -name t", "/t/locks /t/locks/a"),
-        ("! ! -name [a]", "/t/[a]"),
-        ("-empty -size 0", "/t/[a] /t/locks/a/b"),
+        (r"! ! -name \[a\]", "/t/[a]"),
+        ("-leaf -size 0", "/t/[a] /t/locks/a/b"),
         ("-size +0 ! -data 23", "/t/large"),
         ("-size 1", "/t/counter"),
         ("-size +3c -size -513c", "/t/counter"),
@@ -209,9 +209,9 @@ fn find_negates_and_tests_paths_and_sizes() {
         assert_eq!(Vec::from_iter(found.lines()).join(" "), expected, "{tests}");
     }
     for (words, error) in [
-        ("( -empty ) -delete", "Unsupported argument: ("),
+        ("( -leaf ) -delete", "Unsupported argument: ("),
         ("-name a b -delete", "Unsupported argument: b"),
-        ("-empty -o -name a -delete", "option: -o"),
+        ("-leaf -o -name a -delete", "option: -o"),
         ("-type f -delete", "not 'f'"),
         ("-size 1kb -delete", "not '1kb'"),
         ("! -delete -name a", "'!' must"),

@@ -1,5 +1,6 @@
 //! The tests of `find`: how they are written, and which nodes pass them.
 
+use super::pattern::Pattern;
 use crate::shell::{
     error::CommandError,
     subtree::name_of,
@@ -14,11 +15,11 @@ const MINUTE_MS: i64 = 60_000;
 const DAY_MS: i64 = 24 * 60 * MINUTE_MS;
 
 enum Test<'a> {
-    Name(Vec<char>),
-    Path(Vec<char>),
+    Name(Pattern),
+    Path(Pattern),
     Data(Box<Finder<'a>>),
     Type { is_ephemeral: bool },
-    Empty,
+    Leaf { is_named_empty: bool },
     Size { unit_bytes: i64, units: Range<i64> },
     Age { time_ms: fn(&Stat) -> i64, ages_ms: Range<i64> },
 }
@@ -45,16 +46,20 @@ impl<'a> Test<'a> {
     fn parse(name: &str, value: &'a str) -> Result<Option<Self>, CommandError> {
         let wrong =
             |expected: &str| CommandError::invalid(format!("-{name} takes {expected}, not '{value}'."));
+        let refused = |cause: &str| CommandError::invalid(format!("-{name} '{value}' is refused. {cause}"));
         Ok(Some(match name {
-            "name" => Self::Name(value.chars().collect()),
-            "path" => Self::Path(value.chars().collect()),
+            "name" => Self::Name(Pattern::of_name(value).map_err(refused)?),
+            "path" => Self::Path(Pattern::of_path(value).map_err(refused)?),
+            "data" if value.is_empty() => {
+                return Err(refused("All data contains the empty text. Use -size 0 for nodes without data."));
+            }
             "data" => Self::Data(Box::new(Finder::new(value))),
             "type" => match value {
                 "e" | "ephemeral" => Self::Type { is_ephemeral: true },
                 "p" | "persistent" => Self::Type { is_ephemeral: false },
                 _ => return Err(wrong("ephemeral or persistent")),
             },
-            "empty" => Self::Empty,
+            "leaf" | "empty" => Self::Leaf { is_named_empty: name == "empty" },
             "size" => size_test(value).ok_or_else(|| wrong("a size such as 0, +100c or -4k"))?,
             "ctime" | "cmin" | "mtime" | "mmin" => Self::Age {
                 time_ms: if name.starts_with('c') { |stat| stat.ctime_ms } else { |stat| stat.mtime_ms },
@@ -68,11 +73,11 @@ impl<'a> Test<'a> {
     /// `None` if the test needs a node that is unreadable.
     fn passes(&self, path: &str, node: Option<&WalkedNode>, now_ms: i64) -> Option<bool> {
         Some(match self {
-            Self::Name(pattern) => matches_pattern(pattern, name_of(path)),
-            Self::Path(pattern) => matches_pattern(pattern, path),
+            Self::Name(pattern) => pattern.matches(name_of(path)),
+            Self::Path(pattern) => pattern.matches(path),
             Self::Data(text) => node?.data.as_ref().is_some_and(|data| text.find(data).is_some()),
             Self::Type { is_ephemeral } => (node?.stat.ephemeral_owner != SessionId(0)) == *is_ephemeral,
-            Self::Empty => node?.stat.num_children == 0,
+            Self::Leaf { .. } => node?.stat.num_children == 0,
             Self::Size { unit_bytes, units } => {
                 units.contains(&((i64::from(node?.stat.data_length) + unit_bytes - 1) / unit_bytes))
             }
@@ -82,26 +87,27 @@ impl<'a> Test<'a> {
 }
 
 impl Condition<'_> {
-    /// Whether the condition cannot exclude any node, as after an unset variable or with a relative path.
-    fn is_ineffective(&self) -> bool {
-        match (&self.test, self.is_negated) {
-            (Test::Data(text), _) => text.needle().is_empty(),
-            (Test::Name(pattern), true) => pattern.is_empty() || pattern.contains(&'/'),
-            (Test::Path(pattern), true) => match pattern[..] {
-                ['/'] => false,
-                [.., '/'] => true,
-                ['/' | '*' | '?', ..] => pattern.windows(2).any(|pair| pair == ['/', '/']),
-                _ => true,
-            },
-            _ => false,
+    /// Why a deletion below `root` must not rely on this condition, and what to write instead.
+    fn danger(&self, root: &str) -> Option<String> {
+        match &self.test {
+            Test::Leaf { is_named_empty: true } => Some(
+                "-empty is refused with -delete, because it also selects nodes that hold data. Use -leaf for \
+                 nodes without children, or -leaf -size 0 for nodes without children and data."
+                    .to_owned(),
+            ),
+            Test::Path(pattern) if self.is_negated && !pattern.may_match_within(root) => Some(format!(
+                "{} is refused with -delete, because it excludes no node in {root}. It is compared with the \
+                 whole path. Begin it with {root} or with */.",
+                self.text
+            )),
+            _ => None,
         }
     }
 
     /// Whether the condition is a pattern of only `*`, which every node matches.
     fn passes_all(&self) -> bool {
         let (Test::Name(pattern) | Test::Path(pattern)) = &self.test else { return false };
-        let pattern = pattern.strip_prefix(&['/']).unwrap_or(pattern);
-        !self.is_negated && !pattern.is_empty() && pattern.iter().all(|char| *char == '*')
+        !self.is_negated && pattern.matches_all()
     }
 
     /// The age that every passing node has at least, if this is a test of age.
@@ -149,6 +155,11 @@ impl<'a> FindConditions<'a> {
         if negations > 0 {
             return Err(stray_negation());
         }
+        if invocation.has("delete")
+            && let Some(danger) = all.iter().find_map(|condition| condition.danger(root.unwrap_or("/")))
+        {
+            return Err(CommandError::invalid(danger));
+        }
         let depth_min = invocation.number("mindepth", "an unsigned")?.unwrap_or(0);
         Ok(Self { root, all, depth_min, now_ms: zkfast_config::calendar::wall_ms() })
     }
@@ -165,13 +176,9 @@ impl<'a> FindConditions<'a> {
         visit.depth >= self.depth_min && self.all.iter().all(holds)
     }
 
-    /// Why the conditions look like a mistake in a deletion.
-    pub(super) fn likely_mistake(&self) -> Option<String> {
-        match self.all.iter().find(|condition| condition.is_ineffective()) {
-            Some(Condition { test: Test::Data(_), text, .. }) => Some(format!("{text} names no text")),
-            Some(Condition { text, .. }) => Some(format!("{text} excludes no node")),
-            None => self.all.iter().all(Condition::passes_all).then(|| "no test excludes a node".to_owned()),
-        }
+    /// Whether no test excludes a node.
+    pub(super) fn pass_all(&self) -> bool {
+        self.all.iter().all(Condition::passes_all)
     }
 
     /// The latest time that counts as old, if the conditions ask for old nodes.
@@ -215,31 +222,6 @@ fn ages_ms(text: &str, is_minutes: bool) -> Option<Range<i64>> {
     })
 }
 
-/// `*` stands for any characters and `?` for one.
-fn matches_pattern(pattern: &[char], name: &str) -> bool {
-    let name: Vec<char> = name.chars().collect();
-    // Only the last `*` ever needs backtracking, so the time is at most the product of the lengths.
-    let (mut in_pattern, mut in_name, mut last_star) = (0, 0, None);
-    while in_name < name.len() {
-        match (pattern.get(in_pattern), last_star) {
-            (Some('*'), _) => {
-                in_pattern += 1;
-                last_star = Some((in_pattern, in_name));
-            }
-            (Some(char), _) if *char == '?' || *char == name[in_name] => {
-                in_pattern += 1;
-                in_name += 1;
-            }
-            (_, Some((after_star, taken))) => {
-                (in_pattern, in_name) = (after_star, taken + 1);
-                last_star = Some((in_pattern, in_name));
-            }
-            (_, None) => return false,
-        }
-    }
-    pattern[in_pattern..].iter().all(|char| *char == '*')
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -254,14 +236,11 @@ mod tests {
     /// Danger: an unset variable widens a deletion without a warning, or an ordinary command prompts.
     #[test]
     fn conditions_that_exclude_nothing_are_flagged() {
-        let is_flagged =
-            |line: &str| with_conditions(line, |conditions| conditions.likely_mistake().is_some());
-        let ineffective = "/a|/a -mindepth 1|/a -name *|/a -path /*|/a -empty -data ''|/a -empty ! -name ''|\
-                    /a ! -path ''|/a ! -path locks/*|/a ! -path /a/locks/|/a ! -path /a//*|\
-                    /a ! -name a/locks";
+        let is_flagged = |line: &str| with_conditions(line, |conditions| conditions.pass_all());
+        let ineffective = "/a|/a -mindepth 1|/a -name *|/a -path /*";
         ineffective.split('|').for_each(|line| assert!(is_flagged(line), "{line}"));
         let sound =
-            "/a -empty|/a -name * -mtime +1|/a -name ''|/a ! -path */locks/*|/a ! -path /a|/a -data x";
+            r"/a -leaf|/a -name * -mtime +1|/a -name \*|/a ! -path */locks/*|/a ! -path /a|/a -data x";
         sound.split('|').for_each(|line| assert!(!is_flagged(line), "{line}"));
     }
 

@@ -3,8 +3,9 @@
 //!
 //! A delete carries the version that was tested, and the server refuses it for a node with children. Neither
 //! check protects the parent of a lock, which is empty between two holders. So a node is deleted only if it
-//! is *idle*: its children have changed neither while the command runs, nor within the age that the command
-//! tests. `parents.rs` waits so that locks in use can show the first, and `age.rs` decides the second.
+//! is *idle*: its data and its children have changed neither while the command runs, nor within the age that
+//! the command tests. For children, `parents.rs` waits so that locks in use can show the first, and `age.rs`
+//! decides the second.
 
 use super::{
     age::AgeBoundary,
@@ -21,11 +22,8 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
-use zkfast_client::{ClientError, Visit, Walk, WalkOptions, path};
-use zkfast_wire::{
-    ErrorCode, Request, SessionId, Stat, Zxid,
-    request::{PathVersion, PathWatch},
-};
+use zkfast_client::{ClientError, DeleteBatches, Visit, Walk, WalkOptions, path};
+use zkfast_wire::{ErrorCode, Request, SessionId, Stat, Zxid, request::PathWatch};
 
 /// Deletes in one multi, and nodes that are read between two pauses. Other clients wait for a whole multi.
 const BATCH: usize = 64;
@@ -33,7 +31,10 @@ const BATCH: usize = 64;
 /// The paths of one multi stay far below a server's default limit for a request.
 const BATCH_BYTES_MAX: usize = 64 << 10;
 
-/// The longest pause after a batch.
+/// The most multis in flight. Their number doubles from 1, so that an early Ctrl-C finds little deleted.
+const BATCHES_MAX: usize = 16;
+
+/// The longest pause after the multis in flight.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// An application that keeps leaking can fill the tree again during each walk.
@@ -52,8 +53,13 @@ pub(super) struct Deletion {
     advice: UndoAdvice,
     /// A node stays if its children have changed after this transaction.
     idle_since: Zxid,
+    /// A node stays if its data was written after this time.
+    written_until_ms: i64,
     ancestors: Vec<Ancestor>,
+    /// The nodes for the next multis, and their memory.
     batch: Vec<MatchedNode>,
+    batch_bytes: usize,
+    batches: DeleteBatches,
     /// The end of the last pause.
     busy_since: Instant,
     visited: usize,
@@ -64,8 +70,8 @@ pub(super) struct Deletion {
     undeleted: u64,
     deleted: u64,
     deleted_with_data: u64,
-    /// The reply to a delete was lost.
-    is_unconfirmed: bool,
+    /// The most deletes whose replies were lost.
+    unconfirmed: usize,
     has_failed: bool,
 }
 
@@ -75,8 +81,17 @@ impl Deletion {
         Ok(Self {
             idle_since: advice.zxid_before,
             advice,
+            written_until_ms: i64::MAX,
             ancestors: Vec::new(),
             batch: Vec::new(),
+            batch_bytes: 0,
+            // One node that has changed fails the whole multi.
+            batches: DeleteBatches {
+                nodes_max: BATCH,
+                bytes_max: BATCH_BYTES_MAX,
+                in_flight: 1,
+                splits_on: |_| true,
+            },
             busy_since: Instant::now(),
             visited: 0,
             tree_room: None,
@@ -84,13 +99,13 @@ impl Deletion {
             undeleted: 0,
             deleted: 0,
             deleted_with_data: 0,
-            is_unconfirmed: false,
+            unconfirmed: 0,
             has_failed: false,
         })
     }
 
-    /// Walks the subtree, to keep the nodes whose children may have changed after `old_until_ms`.
-    pub(super) fn spare_young_parents(
+    /// Keeps the nodes whose data or children may have changed after `old_until_ms`. Walks the subtree.
+    pub(super) fn spare_young_nodes(
         &mut self,
         shell: &mut Shell,
         root: &str,
@@ -117,6 +132,7 @@ impl Deletion {
                 break;
             }
         }
+        self.written_until_ms = old_until_ms;
         self.idle_since = self.idle_since.min(last_old.unwrap_or(Zxid::ZERO));
         Ok(())
     }
@@ -156,8 +172,9 @@ impl Deletion {
         if self.deleted_with_data > 0 {
             text += &format!(" {} of them held data.", self.deleted_with_data);
         }
-        if self.is_unconfirmed {
-            text += &format!(" Up to {BATCH} more may be deleted, because their replies were lost.");
+        if self.unconfirmed > 0 {
+            text +=
+                &format!(" Up to {} more may be deleted, because their replies were lost.", self.unconfirmed);
         }
         if outcome.is_err() && self.visited > 0 {
             text += " The command has not finished. Run it again for the rest.";
@@ -170,7 +187,7 @@ impl Deletion {
                 &format!(" Matches that stay, such as nodes in use or with children: {}.", self.undeleted);
         }
         shell.output.note(&text);
-        if self.deleted > 0 || self.is_unconfirmed {
+        if self.deleted > 0 || self.unconfirmed > 0 {
             self.advice.print(shell);
         }
         outcome.and(if self.has_failed { Err(CommandError::Reported) } else { Ok(()) })
@@ -196,12 +213,7 @@ impl Deletion {
                 let mut leaked = self.waiting.take_leaked().into_iter().peekable();
                 while leaked.peek().is_some() {
                     shell.check_interrupt()?;
-                    let mut batch = Vec::new();
-                    while !is_full(&batch)
-                        && let Some(parent) = leaked.next()
-                    {
-                        batch.push(parent);
-                    }
+                    let batch = leaked.by_ref().take(self.batches.in_flight * BATCH).collect();
                     self.delete_idle(shell, batch)?;
                 }
             }
@@ -212,11 +224,11 @@ impl Deletion {
         Ok(())
     }
 
-    /// Whether the node's children have not changed recently. `stat` must precede this command's deletes.
+    /// Whether the node has not changed recently. `stat` must precede this command's deletes.
     fn is_idle(&self, stat: &Stat) -> bool {
-        // The node has never had a child, and the conditions have already tested its own age.
-        let is_unchanged = stat.pzxid == stat.czxid && stat.czxid <= self.advice.zxid_before;
-        is_unchanged || stat.pzxid <= self.idle_since
+        let is_data_idle = stat.mzxid <= self.advice.zxid_before && stat.mtime_ms <= self.written_until_ms;
+        // The two zxids are equal if the node has never had a child.
+        is_data_idle && (stat.pzxid == stat.czxid || stat.pzxid <= self.idle_since)
     }
 
     /// Call this when the walk has left the subtrees at `depth` and below. Queues their deletable roots.
@@ -228,8 +240,10 @@ impl Deletion {
             if let Some(parent) = self.ancestors.last_mut() {
                 parent.children_left -= 1;
             }
+            self.batch_bytes += candidate.bytes();
             self.batch.push(candidate);
-            if is_full(&self.batch) {
+            let in_flight = self.batches.in_flight;
+            if self.batch.len() >= in_flight * BATCH || self.batch_bytes >= in_flight * BATCH_BYTES_MAX {
                 self.delete_batch(shell)?;
             }
         }
@@ -244,6 +258,7 @@ impl Deletion {
 
     fn delete_batch(&mut self, shell: &mut Shell) -> CommandResult {
         let mut batch = std::mem::take(&mut self.batch);
+        self.batch_bytes = 0;
         if self.tree_room.is_none() && batch.iter().any(MatchedNode::is_former_parent) {
             self.tree_room = Some(parents::observe_locks(shell)?);
         }
@@ -255,21 +270,24 @@ impl Deletion {
 
     fn delete_idle(&mut self, shell: &mut Shell, batch: Vec<MatchedNode>) -> CommandResult {
         let batch = self.without_changed(shell, batch)?;
-        let Some(first) = batch.first() else { return Ok(()) };
-        shell.check_interrupt()?;
-        let response = shell.client().call(Request::Multi(batch.iter().map(delete).collect()));
-        let failed = response.and_then(|response| response.failed_part());
-        self.is_unconfirmed = matches!(failed, Err(ClientError::Connection(_)));
-        let replies = match failed.at(&first.path)? {
-            None => vec![Ok(()); batch.len()],
-            // One node that has changed fails the whole multi.
-            Some(_) => {
-                shell.call_all(batch.iter().map(delete)).into_iter().map(|reply| reply?.done()).collect()
-            }
-        };
+        let mut rest = &batch[..];
+        while !rest.is_empty() {
+            shell.check_interrupt()?;
+            self.delete_first(shell, &mut rest)?;
+            self.batches.in_flight = (self.batches.in_flight * 2).min(BATCHES_MAX);
+            self.pause();
+        }
+        Ok(())
+    }
+
+    fn delete_first(&mut self, shell: &mut Shell, nodes: &mut &[MatchedNode]) -> CommandResult {
+        let count_before = nodes.len();
+        let replies = self.batches.delete_first(&mut shell.client(), nodes);
+        let unconfirmed =
+            count_before - nodes.len() - replies.iter().filter(|(_, reply)| reply.is_ok()).count();
         // The totals must be right even if the list cannot be printed.
         let mut outcome = Ok(());
-        for (MatchedNode { path, stat }, reply) in batch.iter().zip(replies) {
+        for (MatchedNode { path, stat }, reply) in replies {
             match reply {
                 Ok(()) => {
                     self.deleted += 1;
@@ -285,15 +303,13 @@ impl Deletion {
                     self.has_failed = true;
                 }
                 Err(error) => {
-                    self.is_unconfirmed = true;
+                    self.unconfirmed = unconfirmed;
                     outcome = outcome.and(Err(error).at(path));
                 }
             }
         }
         // Flush now, so that a signal cannot lose the list of deleted nodes.
-        outcome.and(shell.output.flush())?;
-        self.pause();
-        Ok(())
+        outcome.and(shell.output.flush())
     }
 
     /// Reads the nodes again, because seconds may have passed since their tests. A node that another client
@@ -305,8 +321,9 @@ impl Deletion {
     ) -> Result<Vec<MatchedNode>, CommandError> {
         let Some(first) = batch.first() else { return Ok(batch) };
         // Sync, because a follower may lag.
-        shell.client().sync(&first.path).at(&first.path)?;
-        let replies = shell.call_all(batch.iter().map(exists));
+        let sync = Request::Sync(Some(first.path.as_str().into()));
+        let mut replies = shell.call_all([sync].into_iter().chain(batch.iter().map(exists))).into_iter();
+        replies.next().map_or(Ok(()), |synced| synced?.done()).at(&first.path)?;
         // The counter rises with each new child, and not with the command's own deletes.
         let key = |stat: &Stat| (stat.czxid, stat.mzxid, counter_of(stat));
         let (mut idle, mut changed) = (Vec::new(), Vec::<String>::new());
@@ -330,12 +347,4 @@ fn exists(node: &MatchedNode) -> Request<'_> {
 
 fn is_root_or_system(shell: &Shell, path: &str) -> bool {
     path == "/" || path::relative("/zookeeper", &path::under(&shell.servers.chroot, path)).is_some()
-}
-
-fn is_full(batch: &[MatchedNode]) -> bool {
-    batch.len() == BATCH || batch.iter().map(|node| node.path.len()).sum::<usize>() >= BATCH_BYTES_MAX
-}
-
-fn delete(node: &MatchedNode) -> Request<'_> {
-    Request::Delete(PathVersion { path: node.path.as_str().into(), version: node.stat.version })
 }

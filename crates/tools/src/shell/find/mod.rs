@@ -4,6 +4,7 @@ mod age;
 mod conditions;
 mod delete;
 mod parents;
+mod pattern;
 
 use super::{
     confirmation,
@@ -19,10 +20,11 @@ use std::io::{self, IsTerminal};
 use zkfast_client::WalkOptions;
 
 pub(super) const OPTIONS_HELP: &str = "
- -path pattern       The whole path matches; * also stands for slashes
+ -path pattern       The whole path matches; * also stands for slashes. In patterns, write \\[ and \\] for brackets
  -mtime n, -mmin n   Data last written n days or minutes ago; with + before n, longer ago; with -, more recently
  -ctime n, -cmin n   The same for the creation, which no write renews
- -empty              Has no children, but may have data
+ -leaf               Has no children, but may have data
+ -empty              The same, but refused with -delete
  -size n[c|k|M]      Has n blocks of 512 bytes, or bytes, KiB or MiB of data, rounded up; also with + or -
  -mindepth depth     Is at least this many levels below the path
  ! test              Does not pass the test
@@ -44,8 +46,9 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     if conditions.root.is_none() {
         return Err(CommandError::invalid("With -delete, name the path to search."));
     }
-    if let Some(mistake) = conditions.likely_mistake() {
-        let warning = format!("Warning: {mistake}, so this can delete more in {root} than you mean to.");
+    if conditions.pass_all() {
+        let warning =
+            format!("Warning: no test excludes a node, so this can delete more in {root} than you mean to.");
         if io::stdin().is_terminal() {
             let prompt = format!("{warning}\nType 'yes' to delete on {}:", shell.server_text);
             confirmation::ask(shell, &prompt, "The deletion")?;
@@ -62,7 +65,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     signals::deferred(shell, |shell| {
         let mut deletion = Deletion::begin(shell, root)?;
         if let Some(old_until_ms) = conditions.old_until_ms() {
-            deletion.spare_young_parents(shell, root, depth_max, old_until_ms)?;
+            deletion.spare_young_nodes(shell, root, depth_max, old_until_ms)?;
         }
         deletion.run(shell, walk)
     })

@@ -1,5 +1,5 @@
-//! Decides whether `find -delete` may delete a *former parent*: a node that has had children and has none
-//! now.
+//! Decides whether `find -delete` may delete a *former parent*: a node that has had children. They may be
+//! gone already, or the command itself deletes them.
 //!
 //! Such a node may be the parent of a lock that is free for a moment, and kazoo does not create that parent again.
 //! So the command first waits for 5 s, in which a lock in use gets a new child. That proves nothing if the
@@ -13,10 +13,11 @@ use crate::shell::{
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap},
+    io::{self, IsTerminal},
     thread,
     time::Duration,
 };
-use zkfast_client::{ClientError, CreateMode};
+use zkfast_client::{ClientError, CreateMode, DeleteTarget};
 use zkfast_wire::{Acl, ErrorCode, Request, Stat, Zxid, request::PathVersion};
 
 /// The seconds for which the server must accept creates while the locks are observed.
@@ -44,11 +45,21 @@ pub(super) struct MatchedNode {
 
 impl MatchedNode {
     pub(super) fn is_former_parent(&self) -> bool {
-        self.stat.cversion != 0 && self.stat.num_children == 0
+        self.stat.cversion != 0 || self.stat.num_children != 0
     }
 
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         size_of::<Self>() + self.path.len()
+    }
+}
+
+impl DeleteTarget for MatchedNode {
+    fn path(&self) -> &str {
+        &self.path
+    }
+
+    fn version(&self) -> i32 {
+        self.stat.version
     }
 }
 
@@ -79,7 +90,10 @@ impl TreeRoom {
 }
 
 /// Waits while the locks can show that they are in use. Returns as soon as the server refuses a create.
-pub(super) fn observe_locks(shell: &Shell) -> Result<TreeRoom, CommandError> {
+pub(super) fn observe_locks(shell: &mut Shell) -> Result<TreeRoom, CommandError> {
+    if io::stderr().is_terminal() {
+        shell.output.note(&format!("Waiting up to {OBSERVATION_SECONDS} s to see which locks are in use."));
+    }
     for _ in 0..OBSERVATION_SECONDS {
         let room = probe_tree_room(shell)?;
         if room != TreeRoom::Free {
