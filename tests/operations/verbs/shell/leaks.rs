@@ -146,6 +146,20 @@ fn find_frees_a_tree_that_former_parents_fill() {
     spares_lock_on_full_tree(true);
 }
 
+/// Danger: a parent waits while the tree is full, and then looks used because its children were deleted.
+#[test]
+fn find_deletes_the_parents_that_it_empties_on_a_full_tree() {
+    let lines = format!("maxSessionTimeout={SESSION_MS}\nforceSync=no\nmemoryLimit=64m");
+    let bench = Bench::of(Kind::Zkfast, &Settings::with(&[&lines]));
+    bench.script("create -p /app/a/b/c").ok();
+    let mut app = bench.server.client(SESSION_MS);
+    let leaked = fill(&mut app, false, |_| {});
+    assert!((0..5000).any(|_| app.create("/held-", &[7; 1000], EPHEMERAL_SEQUENTIAL).is_err()));
+    let deleted = bench.run("find /app -type persistent -delete").ok();
+    assert_eq!(deleted.lines().count(), leaked + 4);
+    assert!(deleted.ends_with("/app/a/b\n/app/a\n/app\n"));
+}
+
 /// Danger: a znode is deleted although its data or children have changed since the test, or takes its
 /// batch with it.
 #[test]
@@ -273,4 +287,23 @@ fn walks_need_little_more_memory_than_the_widest_list() {
         );
     }
     assert_eq!(bench.run("ls /").ok(), "[zookeeper]\n");
+}
+
+/// Danger: a window of requests for large values holds the data of the whole tree.
+#[test]
+#[ignore = "needs python"]
+fn walk_reads_ahead_in_bounded_memory() {
+    support::skip::uses("python");
+    for has_extensions in [true, false] {
+        let bench = super::round_trips::bench_with_extensions(has_extensions);
+        let mut app = bench.server.client(SESSION_MS);
+        app.create("/large", b"", 0).expect("a znode");
+        for number in 0..200 {
+            app.create(&format!("/large/{number}"), &vec![7; 500_000], 0).expect("a znode");
+        }
+        let (idle_kib, _) = with_peak_kib(&bench, "du /zookeeper");
+        let (peak_kib, printed) = with_peak_kib(&bench, "find /large -data \u{7} -name 199");
+        assert_eq!(printed, "/large/199\n");
+        assert!(peak_kib < idle_kib + (32 << 10), "{peak_kib} KiB, and {idle_kib} for a small tree");
+    }
 }

@@ -9,7 +9,7 @@
 
 use super::{
     age::AgeBoundary,
-    parents::{self, MatchedNode, TreeRoom, WaitingParents},
+    parents::{self, EmptiedParents, MatchedNode, TreeRoom, WaitingParents},
 };
 use crate::shell::{
     error::{AtPath, CommandError, CommandResult},
@@ -66,6 +66,7 @@ pub(super) struct Deletion {
     /// Whether the tree accepted creates while the locks were observed. `None` until this walk needs to know.
     tree_room: Option<TreeRoom>,
     waiting: WaitingParents,
+    emptied: EmptiedParents,
     /// The matches of this walk that are not deleted.
     undeleted: u64,
     deleted: u64,
@@ -96,6 +97,7 @@ impl Deletion {
             visited: 0,
             tree_room: None,
             waiting: WaitingParents::default(),
+            emptied: EmptiedParents::default(),
             undeleted: 0,
             deleted: 0,
             deleted_with_data: 0,
@@ -142,8 +144,9 @@ impl Deletion {
         self.finish_subtrees(shell, visit.depth)?;
         self.undeleted += u64::from(matched.is_some());
         let is_root_or_system = is_root_or_system(shell, &visit.path);
-        let stat = matched
-            .filter(|stat| !is_root_or_system && stat.ephemeral_owner == SessionId(0) && self.is_idle(stat));
+        let stat = matched.filter(|stat| {
+            !is_root_or_system && stat.ephemeral_owner == SessionId(0) && self.is_idle(&visit.path, stat)
+        });
         self.ancestors.push(Ancestor {
             candidate: stat.map(|stat| MatchedNode { path: visit.path.clone(), stat }),
             children_left: stat.map_or(0, |stat| stat.num_children),
@@ -224,11 +227,14 @@ impl Deletion {
         Ok(())
     }
 
-    /// Whether the node has not changed recently. `stat` must precede this command's deletes.
-    fn is_idle(&self, stat: &Stat) -> bool {
+    /// Whether the node has not changed recently. `stat` must precede the deletes of this walk.
+    fn is_idle(&self, path: &str, stat: &Stat) -> bool {
         let is_data_idle = stat.mzxid <= self.advice.zxid_before && stat.mtime_ms <= self.written_until_ms;
         // The two zxids are equal if the node has never had a child.
-        is_data_idle && (stat.pzxid == stat.czxid || stat.pzxid <= self.idle_since)
+        is_data_idle
+            && (stat.pzxid == stat.czxid
+                || stat.pzxid <= self.idle_since
+                || self.emptied.is_unused(path, stat))
     }
 
     /// Call this when the walk has left the subtrees at `depth` and below. Queues their deletable roots.
@@ -263,7 +269,10 @@ impl Deletion {
             self.tree_room = Some(parents::observe_locks(shell)?);
         }
         if self.tree_room.is_some_and(|room| room != TreeRoom::Free) {
-            batch.extract_if(.., |node| node.is_former_parent()).for_each(|node| self.waiting.add(node));
+            for parent in batch.extract_if(.., |node| node.is_former_parent()) {
+                self.emptied.add(&parent);
+                self.waiting.add(parent);
+            }
         }
         self.delete_idle(shell, batch)
     }

@@ -8,11 +8,13 @@
 
 use crate::shell::{
     error::{AtPath, CommandError},
+    sequence::counter_of,
     state::Shell,
 };
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap},
+    collections::{BTreeMap, BinaryHeap, HashSet},
+    hash::BuildHasher,
     io::{self, IsTerminal},
     thread,
     time::Duration,
@@ -36,6 +38,9 @@ const NEWER_PARENTS: usize = 1000;
 
 /// The memory for the waiting nodes that have been unused the longest.
 const OLDEST_BYTES_MAX: usize = 2 << 20;
+
+/// The hashes of [`EmptiedParents`] that fit into 2.3 MiB. Further parents count as used, and stay.
+const EMPTIED_PARENTS_MAX: usize = 200_000;
 
 /// A node that has passed the tests, with its stat at that time.
 pub(super) struct MatchedNode {
@@ -159,5 +164,30 @@ impl WaitingParents {
         let leaked = Vec::from_iter(std::mem::take(&mut self.oldest).into_values().take_while(has_leaked));
         self.count -= leaked.len() as u64;
         leaked
+    }
+}
+
+/// The idle parents that wait for another walk while the command deletes their children. Those deletes change
+/// a parent's pzxid, so that it would look used. They do not change its counter.
+#[derive(Default)]
+pub(super) struct EmptiedParents {
+    /// A hash of each parent's path, czxid and counter takes far less memory than the path.
+    hashes: HashSet<u64>,
+}
+
+impl EmptiedParents {
+    pub(super) fn add(&mut self, parent: &MatchedNode) {
+        if parent.stat.num_children > 0 && self.hashes.len() < EMPTIED_PARENTS_MAX {
+            self.hashes.insert(self.hash(&parent.path, &parent.stat));
+        }
+    }
+
+    /// Whether the node was added, and has got no child since.
+    pub(super) fn is_unused(&self, path: &str, stat: &Stat) -> bool {
+        self.hashes.contains(&self.hash(path, stat))
+    }
+
+    fn hash(&self, path: &str, stat: &Stat) -> u64 {
+        self.hashes.hasher().hash_one((path, stat.czxid.0, counter_of(stat)))
     }
 }
