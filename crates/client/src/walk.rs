@@ -1,6 +1,6 @@
 //! Reads a subtree depth first, parents before children and siblings in order, with requests pipelined.
 //!
-//! The walk reads ahead of its visits, across parents: see [`read_ahead`]. Its round trips grow with the
+//! The walk reads ahead of its visits, across parents: see `read_ahead.rs`. Its round trips grow with the
 //! depth of the subtree plus its size divided by the window. Memory holds the names of the children along
 //! the current path and a bounded number of replies. The walk is no snapshot: each node is as it was when it
 //! was read, and one that is deleted before that is left out.
@@ -12,8 +12,8 @@ mod node;
 mod read_ahead;
 
 use crate::{blocking::Client, children::ChildNames, error::ClientError};
-use node::Requests;
-use read_ahead::{NodeId, ReadAhead};
+use node::{NodeId, Requests};
+use read_ahead::WalkWindow;
 use zkfast_wire::{Acl, ErrorCode, Stat};
 
 /// The fields to read for each node, beyond its stat and the names of its children.
@@ -59,7 +59,7 @@ pub struct Visit {
 /// the walk is in flight then.
 #[derive(Debug)]
 pub struct Walk {
-    ahead: ReadAhead,
+    ahead: WalkWindow,
     /// The root, until it is visited.
     root: Option<NodeId>,
     /// The visited nodes whose children are being visited, the root first.
@@ -90,7 +90,7 @@ impl Walk {
     }
 
     fn of(root: &str, requests: Requests) -> Self {
-        let (ahead, root) = ReadAhead::new(root, requests);
+        let (ahead, root) = WalkWindow::new(root, requests);
         Self { ahead, root: Some(root), ancestors: Vec::new(), acl_refusal: None }
     }
 

@@ -1,6 +1,6 @@
 //! One node of a walk: the requests that it still needs, and the replies that it has.
 
-use super::{Visit, WalkOptions, WalkedNode, read_ahead::NodeId};
+use super::{Visit, WalkOptions, WalkedNode};
 use crate::{
     blocking::Client,
     children::ChildList,
@@ -35,26 +35,31 @@ pub(super) struct Requests {
     pub(super) new_acl: Option<(Vec<Acl<'static>>, i32)>,
 }
 
+/// The slot of a [`PendingNode`] in its walk. It is used again after the node is removed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct NodeId(pub(super) usize);
+
 /// One request about a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Part {
+pub(super) enum NodeRequest {
     List,
     Data,
     Acl,
     SetAcl,
 }
 
-impl Part {
+impl NodeRequest {
     pub(super) const ALL: [Self; 4] = [Self::List, Self::Data, Self::Acl, Self::SetAcl];
 }
 
+/// A node from when its name is known until its subtree is visited.
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct PendingNode {
     pub(super) path: String,
     depth: usize,
     is_last: bool,
-    /// For each [`Part`] that is still needed, the estimated length of its reply.
-    needed: [Option<usize>; Part::ALL.len()],
+    /// For each [`NodeRequest`] that is still needed, the estimated length of its reply.
+    needed: [Option<usize>; NodeRequest::ALL.len()],
     /// From the parent's list, or from a reply about this node.
     stat: Option<Stat>,
     lists_stats: bool,
@@ -73,7 +78,7 @@ pub(super) struct Node {
     pub(super) held_bytes: usize,
 }
 
-impl Node {
+impl PendingNode {
     /// `stat` is from the parent's list, if that had stats.
     pub(super) fn new(
         path: String,
@@ -143,20 +148,25 @@ impl Node {
 
     /// The estimated length of the reply, if `part` can be requested now. `is_next` is true for the node
     /// that is visited next.
-    pub(super) fn due(&self, part: Part, is_next: bool) -> Option<usize> {
+    pub(super) fn due(&self, part: NodeRequest, is_next: bool) -> Option<usize> {
         let is_due = match part {
-            Part::List => self.needed[Part::SetAcl as usize].is_none(),
+            NodeRequest::List => self.needed[NodeRequest::SetAcl as usize].is_none(),
             // Wait for the length of the data: a window of replies of 1 MiB would fill a server's memory.
-            Part::Data => is_next || self.stat.is_some(),
-            Part::Acl | Part::SetAcl => true,
+            NodeRequest::Data => is_next || self.stat.is_some(),
+            NodeRequest::Acl | NodeRequest::SetAcl => true,
         };
         self.needed[part as usize].filter(|_| is_due)
     }
 
-    pub(super) fn submit(&mut self, part: Part, client: &mut Client, requests: &Requests) -> PendingReply {
+    pub(super) fn submit(
+        &mut self,
+        part: NodeRequest,
+        client: &mut Client,
+        requests: &Requests,
+    ) -> PendingReply {
         let (path, watch) = (self.path.as_str(), requests.options.watch);
         match part {
-            Part::List => {
+            NodeRequest::List => {
                 self.lists_stats &=
                     client.page_bytes >= PAGE_BYTES_FOR_STATS && client.offers(keeper::LIST_WITH_STATS);
                 if self.lists_stats {
@@ -167,9 +177,11 @@ impl Node {
                     client.submit_page(path, watch, None)
                 }
             }
-            Part::Data => client.submit(Request::GetData(PathWatch { path: path.into(), watch: false })),
-            Part::Acl => client.submit(Request::GetAcl(path.into())),
-            Part::SetAcl => {
+            NodeRequest::Data => {
+                client.submit(Request::GetData(PathWatch { path: path.into(), watch: false }))
+            }
+            NodeRequest::Acl => client.submit(Request::GetAcl(path.into())),
+            NodeRequest::SetAcl => {
                 let (acl, version) = requests.new_acl.clone().unzip();
                 let version = version.unwrap_or(-1);
                 client.submit(Request::SetAcl(SetAclRequest { path: path.into(), acl, version }))
@@ -178,13 +190,18 @@ impl Node {
     }
 
     /// Records that a reply of this length was dropped. It is requested again when there is room for it.
-    pub(super) fn postpone(&mut self, part: Part, reply_bytes: usize) {
+    pub(super) fn postpone(&mut self, part: NodeRequest, reply_bytes: usize) {
         let needed = &mut self.needed[part as usize];
         *needed = needed.map(|_| reply_bytes);
     }
 
     /// Takes the reply to `part`. The first failure ends the reading of the node.
-    pub(super) fn receive(&mut self, part: Part, reply: Result<Response, ClientError>, requests: &Requests) {
+    pub(super) fn receive(
+        &mut self,
+        part: NodeRequest,
+        reply: Result<Response, ClientError>,
+        requests: &Requests,
+    ) {
         if self.needed[part as usize].take().is_some()
             && let Err(error) = reply.and_then(|response| self.decode(part, response, requests))
         {
@@ -192,20 +209,25 @@ impl Node {
         }
     }
 
-    fn decode(&mut self, part: Part, response: Response, requests: &Requests) -> Result<(), ClientError> {
+    fn decode(
+        &mut self,
+        part: NodeRequest,
+        response: Response,
+        requests: &Requests,
+    ) -> Result<(), ClientError> {
         match part {
-            Part::List => {
+            NodeRequest::List => {
                 let listed = match mem::take(&mut self.lists_stats) {
                     true => ChildList::with_stats(&response),
                     false => Some(ChildList::of_reply(response)?),
                 };
                 // The server refuses stats if a child is unreadable, or the list too long.
                 let Some((names, stat)) = listed else {
-                    self.needed[Part::List as usize] = Some(REPLY_BYTES);
+                    self.needed[NodeRequest::List as usize] = Some(REPLY_BYTES);
                     return Ok(());
                 };
                 // Keep the stat that came with the data, so that the two agree.
-                if !requests.options.data || self.needed[Part::Data as usize].is_some() {
+                if !requests.options.data || self.needed[NodeRequest::Data as usize].is_some() {
                     self.learn(stat, requests);
                 }
                 if requests.copies_names {
@@ -216,12 +238,12 @@ impl Node {
                     (self.has_new_names, self.names) = (!names.is_empty(), names);
                 }
             }
-            Part::Data => {
+            NodeRequest::Data => {
                 let (data, stat) = response.data()?;
                 (self.data, self.stat) = (data, Some(stat));
             }
-            Part::Acl => self.acl = response.acl()?.0,
-            Part::SetAcl => match response.stat() {
+            NodeRequest::Acl => self.acl = response.acl()?.0,
+            NodeRequest::SetAcl => match response.stat() {
                 Err(ClientError::Refused(code)) if code != ErrorCode::NO_NODE => {
                     self.acl_refusal = Some(code)
                 }

@@ -7,7 +7,7 @@
 //! Nodes that are visited late must not take the memory that earlier nodes will need. So the nodes up to any
 //! point of the walk get only a share of the memory that the nodes after that point have left.
 
-use super::node::{Node, Part, Requests};
+use super::node::{NodeId, NodeRequest, PendingNode, Requests};
 use crate::blocking::Client;
 use std::{
     ops::{Index, IndexMut},
@@ -23,10 +23,6 @@ const ROUND_TIME: Duration = Duration::from_secs(1);
 /// The share of the nodes up to any point when the memory is used up. Only a tree that is wide on each of
 /// many levels gets there, and then needs this much more for each level.
 const SHARE_BYTES_MIN: usize = 16 << 10;
-
-/// A slot of [`ReadAhead`]. It is used again after its node is removed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct NodeId(usize);
 
 #[derive(Clone, Copy, Debug)]
 enum Work {
@@ -53,7 +49,7 @@ struct Round {
     next: Option<NodeId>,
     /// The tasks in the order of the visits, each with the memory that its node held before the round.
     tasks: Vec<(Task, usize)>,
-    requests: Vec<(Task, Part)>,
+    requests: Vec<(Task, NodeRequest)>,
     /// The used part of the window. A node that needs no request counts as one.
     used: usize,
     /// The estimated length of the replies.
@@ -69,21 +65,21 @@ impl Round {
 
 /// The nodes that a walk has found and not finished.
 #[derive(Debug)]
-pub(super) struct ReadAhead {
+pub(super) struct WalkWindow {
     requests: Requests,
-    slots: Vec<Option<Node>>,
+    slots: Vec<Option<PendingNode>>,
     free_slots: Vec<NodeId>,
     /// The work that remains, in the reverse order of the visits.
     tasks: Vec<Task>,
-    /// The sum of [`Node::held_bytes`].
+    /// The sum of [`PendingNode::held_bytes`].
     held_bytes: usize,
     window: usize,
 }
 
-impl ReadAhead {
+impl WalkWindow {
     /// Also returns the root.
     pub(super) fn new(root: &str, requests: Requests) -> (Self, NodeId) {
-        let (node, id) = (Node::new(root.to_owned(), 0, true, None, &requests), NodeId(0));
+        let (node, id) = (PendingNode::new(root.to_owned(), 0, true, None, &requests), NodeId(0));
         let (slots, tasks) = (vec![Some(node)], vec![Task { id, work: Work::Read, later_bytes: 0 }]);
         (Self { requests, slots, free_slots: Vec::new(), tasks, held_bytes: 0, window: WINDOW_MIN }, id)
     }
@@ -145,7 +141,7 @@ impl ReadAhead {
         };
         round.next.get_or_insert(task.id);
         round.tasks.push((task, held_before));
-        let due = Part::ALL.map(|part| Some((part, self[task.id].due(part, is_next)?)));
+        let due = NodeRequest::ALL.map(|part| Some((part, self[task.id].due(part, is_next)?)));
         let due = due.into_iter().flatten();
         if !is_next {
             let bytes = due.clone().map(|(_, bytes)| bytes).fold(0, usize::saturating_add);
@@ -161,7 +157,7 @@ impl ReadAhead {
 
     fn add_child(&mut self, parent: NodeId) -> Option<NodeId> {
         let mut child = self.slots[parent.0].as_mut()?.take_child(&self.requests)?;
-        child.held_bytes = size_of::<Node>() + child.path.len();
+        child.held_bytes = size_of::<PendingNode>() + child.path.len();
         self.held_bytes += child.held_bytes;
         let id = self.free_slots.pop().unwrap_or(NodeId(self.slots.len()));
         self.slots.resize_with(self.slots.len().max(id.0 + 1), || None);
@@ -174,7 +170,9 @@ impl ReadAhead {
     fn exchange(&mut self, round: &mut Round, client: &mut Client) {
         // A read waits for the flush of the writes before it, so the writes go last. The next node stays
         // first, because it must get a result if no server can be reached.
-        round.requests.sort_by_key(|(task, part)| *part == Part::SetAcl && round.next != Some(task.id));
+        round
+            .requests
+            .sort_by_key(|(task, part)| *part == NodeRequest::SetAcl && round.next != Some(task.id));
         let mut pending = Vec::with_capacity(round.requests.len());
         for &(task, part) in &round.requests {
             let Some(node) = &mut self.slots[task.id.0] else { continue };
@@ -187,7 +185,7 @@ impl ReadAhead {
         for (task, part, pending) in pending {
             let reply = client.wait(pending);
             let Some(node) = &mut self.slots[task.id.0] else { continue };
-            if round.next != Some(task.id) && part != Part::SetAcl {
+            if round.next != Some(task.id) && part != NodeRequest::SetAcl {
                 let bytes = reply.as_ref().map_or(0, |response| response.body.len());
                 if bytes > 0 && self.held_bytes + bytes > task.later_bytes + 2 * round.share_bytes(task) {
                     node.postpone(part, bytes);
@@ -215,16 +213,16 @@ impl ReadAhead {
     }
 }
 
-impl Index<NodeId> for ReadAhead {
-    type Output = Node;
+impl Index<NodeId> for WalkWindow {
+    type Output = PendingNode;
 
-    fn index(&self, id: NodeId) -> &Node {
+    fn index(&self, id: NodeId) -> &PendingNode {
         self.slots[id.0].as_ref().expect("an id is dropped with its node")
     }
 }
 
-impl IndexMut<NodeId> for ReadAhead {
-    fn index_mut(&mut self, id: NodeId) -> &mut Node {
+impl IndexMut<NodeId> for WalkWindow {
+    fn index_mut(&mut self, id: NodeId) -> &mut PendingNode {
         self.slots[id.0].as_mut().expect("an id is dropped with its node")
     }
 }

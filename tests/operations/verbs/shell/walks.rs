@@ -84,3 +84,15 @@ fn walk_visits_a_random_tree_in_order_with_any_memory() {
         assert_eq!(deleted, tree.len(), "seed {seed}");
     }
 }
+
+/// Danger: `setAcl -R` lists a znode before its new ACL allows that, or stops at a refused change.
+#[test]
+fn recursive_acl_is_set_before_each_list_and_below_a_refusal() {
+    let bench = bench_with_extensions(true);
+    let tree = "create -p /t/hidden/a/b\ncreate -p /t/fixed/c\nsetAcl /t/hidden/a world:anyone:a\n\
+                setAcl /t/hidden world:anyone:a\nsetAcl /t/fixed world:anyone:r";
+    bench.script(tree).ok();
+    bench.run("setAcl -R /t world:anyone:ra").fails(1, "/t/fixed");
+    let acls = bench.script("getAcl /t/hidden/a/b\ngetAcl /t/fixed/c\ngetAcl /t/fixed").ok();
+    assert_eq!(Vec::from_iter(acls.lines().skip(1).step_by(2)), [": ra", ": ra", ": r"]);
+}
