@@ -6,12 +6,9 @@ use super::{
     state::Shell,
     syntax::{Invocation, QUOTING_ADVICE},
 };
-use zkfast_client::{ChildNames, path};
+use zkfast_client::Walk;
 use zkfast_host::admin::export_format::acl_json;
-use zkfast_wire::{Acl, ErrorCode, Id, Perms, Request, request::SetAclRequest};
-
-/// Requests of `setAcl -R` that are in flight together.
-const BATCH: usize = 256;
+use zkfast_wire::{Acl, ErrorCode, Id, Perms};
 
 /// The permissions that `letters` name, or the first unknown letter.
 pub(super) fn permissions(letters: &str) -> Result<Perms, char> {
@@ -82,63 +79,15 @@ pub(super) fn set(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
 /// needed for that. It continues after a refused change.
 fn set_recursively(shell: &mut Shell, root: &str, acl: &[Acl<'_>], version: i32) -> CommandResult {
     shell.client().get(root, false).at(root)?;
-    let mut has_failed = false;
-    let mut change = |shell: &mut Shell, paths| set_each(shell, paths, acl, version, &mut has_failed);
-    change(shell, vec![root.to_owned()])?;
-    // For each level: the names that are not changed yet, and the changed nodes that are not listed yet.
-    let mut levels = vec![(ChildNames::default(), vec![root.to_owned()])];
-    while let Some((names, unlisted)) = levels.last_mut() {
-        if let Some(parent) = unlisted.pop() {
-            match ChildNames::read(&mut shell.client(), &parent, false).at(&parent) {
-                Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {}
-                listed => levels.push((listed?.0, Vec::new())),
-            }
-            continue;
+    let (mut walk, mut outcome) = (Walk::setting_acl(root, acl, version), Ok(()));
+    while let Some(visit) = shell.next_node(&mut walk)? {
+        if let Some(code) = walk.acl_refusal() {
+            shell.output.error(&CommandError::refused(code, &visit.path));
+            outcome = Err(CommandError::Reported);
         }
-        let mut paths = Vec::new();
-        while paths.len() < BATCH
-            && let Some(name) = shell.next_name(names)?
-        {
-            shell.output.count_node()?;
-            paths.push(path::child(names.parent(), &name));
-        }
-        if paths.is_empty() {
-            levels.pop();
-        } else {
-            unlisted.extend(change(shell, paths)?.into_iter().rev());
-        }
+        visit.node.at(&visit.path)?;
     }
-    if has_failed { Err(CommandError::Reported) } else { Ok(()) }
-}
-
-/// Sets the ACL of each node, and prints each refusal. Returns the nodes that may have children.
-fn set_each(
-    shell: &mut Shell,
-    paths: Vec<String>,
-    acl: &[Acl<'_>],
-    version: i32,
-    has_failed: &mut bool,
-) -> Result<Vec<String>, CommandError> {
-    let submit = |path: &String| {
-        let acl = Some(acl.to_vec());
-        shell.client().submit(Request::SetAcl(SetAclRequest { path: path.into(), acl, version }))
-    };
-    let replies = Vec::from_iter(paths.iter().map(submit));
-    let mut parents = Vec::new();
-    for (path, pending) in paths.into_iter().zip(replies) {
-        let changed = shell.client().wait(pending).at(&path)?.stat().at(&path);
-        match changed {
-            Ok(stat) if stat.num_children == 0 => {}
-            Ok(_) => parents.push(path),
-            Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {}
-            Err(error) => {
-                shell.output.error(&error);
-                *has_failed = true;
-                parents.push(path);
-            }
-        }
-    }
-    Ok(parents)
+    outcome
 }
 
 pub(super) fn add_auth(shell: &mut Shell, invocation: &Invocation) -> CommandResult {

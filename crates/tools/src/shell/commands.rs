@@ -127,7 +127,7 @@ pub(super) const COMMANDS: &[ShellCommand] = &[
     command("find", "[path] [-name pattern] [-data text] [-type ephemeral|persistent] [-maxdepth depth] [test]... [-delete]",
         "Print or delete matching nodes", find::run).more_help(find::OPTIONS_HELP)
         .takes(&["name:", "path:", "data:", "type:", "size:", "maxdepth:", "mindepth:", "ctime:", "cmin:",
-            "mtime:", "mmin:", "empty", "delete"], 0).checks_operands()
+            "mtime:", "mmin:", "leaf", "empty", "delete"], 0).checks_operands()
         .repeats(&["name", "path", "data", "type", "size", "ctime", "cmin", "mtime", "mmin"]),
     command("get", "[-s] [-w] [-b] [-x] path", "Print a node's data", nodes::get).takes(&["s", "w", "b", "x", "raw"], 1).at_most(2)
         .more_help("\n -raw Output exactly the data's bytes, without a line break")
