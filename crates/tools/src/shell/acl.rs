@@ -8,7 +8,7 @@ use super::{
 };
 use zkfast_client::Walk;
 use zkfast_host::admin::export_format::acl_json;
-use zkfast_wire::{Acl, ErrorCode, Id, Perms};
+use zkfast_wire::{Acl, Id, Perms};
 
 /// The permissions that `letters` name, or the first unknown letter.
 pub(super) fn permissions(letters: &str) -> Result<Perms, char> {
