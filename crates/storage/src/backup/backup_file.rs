@@ -199,6 +199,11 @@ impl BackupReader {
         self.length
     }
 
+    /// The time until which the backup has all transactions, in milliseconds since 1970; 0 if it is unknown.
+    pub fn complete_ms(&self) -> i64 {
+        self.time_ms
+    }
+
     /// The file offset of the next frame.
     pub fn offset(&self) -> u64 {
         self.offset

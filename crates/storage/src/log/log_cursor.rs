@@ -17,6 +17,7 @@ use crate::{
     device::map::{self, FileMap},
     markers::lock::has_writer,
 };
+use memmap2::MmapMut;
 use rustix::fs::Advice;
 use std::{
     fs::File,
@@ -287,7 +288,7 @@ impl LogCursor {
     pub(crate) fn is_damaged_while_written(&mut self, later: &[NamedFile]) -> io::Result<bool> {
         for pause in REREAD_PAUSES {
             std::thread::sleep(pause);
-            let Some((bytes, ending)) = self.reread_end()? else { return Ok(false) };
+            let Some((bytes, ending)) = self.reread_end(HALF_BYTES)? else { return Ok(false) };
             if self.verdict(&bytes, self.read_error.is_none(), ending, later)? != Verdict::Damage {
                 return Ok(false);
             }
@@ -295,10 +296,20 @@ impl LogCursor {
         Ok(true)
     }
 
-    /// Reads the file again from the last flush on, and returns it with zeros in place of the earlier
-    /// records.
+    /// Whether [`judge`](Self::judge) would find a clean end. This neither maps nor reads the records again.
+    pub(crate) fn ends_cleanly(&mut self) -> io::Result<bool> {
+        if self.offset() == 0 || self.read_error.is_some() {
+            return Ok(false);
+        }
+        let Some((bytes, ending)) = self.reread_end(0)? else { return Ok(false) };
+        Ok(self.read_error.is_none()
+            && tail::judge(&bytes, self.offset(), ending, self.last) == Verdict::Clean)
+    }
+
+    /// Reads the last `record_bytes` of the records again, and all that follows them. Returns the file with
+    /// zeros in place of the earlier records.
     /// `None` if the records no longer end at this position. A map would fault when the server trims the file.
-    fn reread_end(&mut self) -> io::Result<Option<(Vec<u8>, Ending)>> {
+    fn reread_end(&mut self, record_bytes: usize) -> io::Result<Option<(MmapMut, Ending)>> {
         let (end, log) = (self.offset(), NamedFile { zxid: self.last, path: self.path.clone() });
         let mut fresh = Self::of(self.file.try_clone()?, &log, None, Advice::Sequential)?;
         if end == 0 && fresh.offset() > 0 {
@@ -310,9 +321,9 @@ impl LogCursor {
         fresh.seek(end);
         let Err(ending) = fresh.advance() else { return Ok(None) };
         // Pages that are never written take no memory.
-        let (mut bytes, mut copied) = (vec![0; fresh.length], 0);
+        let (mut bytes, mut copied) = (MmapMut::map_anon(fresh.length)?, 0);
         bytes.iter_mut().zip(fresh.header).for_each(|(byte, header)| *byte = header);
-        fresh.seek(end.saturating_sub(HALF_BYTES));
+        fresh.seek(end.saturating_sub(record_bytes));
         while copied < REREAD_BYTES_MAX
             && let (offset, piece @ [_, ..]) = (fresh.offset(), fresh.load(1))
         {

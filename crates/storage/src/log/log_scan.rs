@@ -8,8 +8,8 @@
 use super::{
     boundary::LogBoundary,
     log_cursor::{LogCursor, READ_BYTES, are_unused},
-    records::{Ending, Record},
-    segment::LOG_HEADER,
+    records::{self, Ending, Record},
+    segment::{LOG_HEADER, PREFIX_BYTES},
     tail::Verdict,
 };
 use crate::{
@@ -22,10 +22,11 @@ use std::{
     fs::File,
     io,
     ops::RangeInclusive,
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     time::Instant,
 };
-use zkfast_wire::Zxid;
+use zkfast_wire::{TxnHeader, Zxid};
 
 /// The header of each log that Apache writes.
 const APACHE_HEADER: [u8; LOG_HEADER.len()] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
@@ -88,8 +89,8 @@ pub struct ScanOptions {
     pub base: Zxid,
     /// Damage among the transactions through this zxid is skipped, as in a recovery.
     pub covered: Option<Zxid>,
-    /// If false, a file whose records end in the usual way is not mapped, so it takes no memory. Records that
-    /// are lost at its end then show only as a hole before the next file.
+    /// If false, the rest of a file whose records end in the usual way is not read. Records that are lost at
+    /// its end then show only as a hole before the next file.
     pub checks_ends: bool,
 }
 
@@ -216,6 +217,14 @@ pub fn may_follow_hole(log: &NamedFile, reached: Zxid) -> bool {
     matches!(boundary, Err(_) | Ok(LogBoundary::Missing { .. } | LogBoundary::UnexplainedGap))
 }
 
+/// The zxid and the time of a log's first transaction. It reads 60 bytes, and so verifies no checksum.
+pub fn first_transaction(log: &NamedFile) -> Option<(Zxid, i64)> {
+    let mut header = [0; TxnHeader::ENCODED_BYTES];
+    File::open(&log.path).ok()?.read_exact_at(&mut header, (LOG_HEADER.len() + PREFIX_BYTES) as u64).ok()?;
+    let zxid = records::zxid_of(&header);
+    (zxid > Zxid::ZERO).then_some((zxid, TxnHeader::time_of(&header)?))
+}
+
 /// Wraps a single log file for [`scan`]. If its name has no zxid, 1 is assumed.
 pub fn alone(path: &Path) -> NamedFile {
     let zxid = path.file_name().and_then(|name| log_zxid(name.to_str()?));
@@ -266,6 +275,9 @@ fn check_end(cursor: &mut LogCursor, ending: Ending, logs: &[NamedFile]) -> io::
         let message = "is empty, as a crash can leave the newest log. The next start removes it";
         return Ok(Some(Finding::warning(path, message)));
     }
+    if cursor.ends_cleanly()? {
+        return Ok(None);
+    }
     let (verdict, bytes) = cursor.judge(ending, &logs[1..])?;
     // This check comes after the verdict, so that it sees every append that the verdict saw.
     if verdict == Verdict::Clean || logs.len() == 1 && cursor.is_being_appended(&bytes) {
@@ -302,8 +314,7 @@ fn end_damage(cursor: &LogCursor, ending: Ending) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::{records, segment::push_record};
-    use std::os::unix::fs::FileExt;
+    use crate::log::segment::push_record;
 
     /// A preallocated Apache log with the transactions 1 to `last`.
     fn apache_log(last: i64) -> Vec<u8> {

@@ -98,9 +98,14 @@ pub fn read(bytes: &[u8], offset: usize) -> Result<Record<'_>, Ending> {
     if sum != u64::from(checksum(transaction)) {
         return Err(Ending::Checksum);
     }
-    // The zxid follows the session (8 bytes) and the cxid (4).
-    let zxid = Zxid(i64::from_be_bytes(*transaction[12..].first_chunk().expect("a whole header")));
+    let zxid = zxid_of(transaction.first_chunk().expect("a whole header"));
     Ok(Record { offset, end: offset + record.len(), zxid, transaction })
+}
+
+/// The zxid in a transaction's header. It follows the session (8 bytes) and the cxid (4).
+#[inline]
+pub(crate) fn zxid_of(header: &[u8; TxnHeader::ENCODED_BYTES]) -> Zxid {
+    Zxid(i64::from_be_bytes(*header[12..].first_chunk().expect("a whole header")))
 }
 
 #[cfg(test)]

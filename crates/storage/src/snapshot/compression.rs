@@ -71,7 +71,7 @@ impl Compression {
     }
 
     /// Detects the compression from the first bytes of a file, whatever its name is.
-    pub(crate) fn of_content(head: &[u8]) -> Self {
+    pub fn of_content(head: &[u8]) -> Self {
         [Self::Gzip, Self::Snappy].into_iter().find(|method| method.looks_valid(head)).unwrap_or_default()
     }
 
