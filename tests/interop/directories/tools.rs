@@ -153,11 +153,11 @@ fn snapshots_are_compared_and_summed_up() {
 
     assert_eq!(
         zkfast(home, &format!("snapshot diff {old} data")).expect(1, &[]).out,
-        "changed /a (data)\nremoved /gone\nadded   /new\n"
+        "changed /a (data, version)\nchanged /ab (version)\nremoved /gone\nadded   /new\n"
     );
     let changes =
         zkfast(home, &format!("snapshot diff {old} data --stat --path /ab --output json")).expect(1, &[]);
-    assert_eq!(changes.json(), json!({"change": "changed", "path": "/ab", "differs": ["stat"]}));
+    assert_eq!(changes.json(), json!({"change": "changed", "path": "/ab", "differs": ["version", "stat"]}));
     assert_eq!(changes.out.lines().count(), 1);
     assert_eq!(zkfast(home, "snapshot diff data data").expect(0, &[]).out, "");
     let summary =

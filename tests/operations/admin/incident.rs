@@ -65,7 +65,8 @@ impl Writers {
     }
 }
 
-fn delete_is_undone(lines: &[&str]) {
+/// `history_code` is the exit code of `history`, which is 3 if a member lacks a period.
+fn delete_is_undone(lines: &[&str], history_code: i32) {
     let mut cluster = Cluster::start(&[Kind::Zkfast; 3], Shape::with(lines));
     let writers = Writers::start(&cluster);
     let mut app = cluster.server(0).client(30_000);
@@ -92,7 +93,10 @@ fn delete_is_undone(lines: &[&str]) {
     }
 
     let history = |index, more: &str| {
-        zkfast(&format!("zkfast history \"/it's a queue\" {} {more}", cluster.zoo_cfg(index).display()), 0)
+        zkfast(
+            &format!("zkfast history \"/it's a queue\" {} {more}", cluster.zoo_cfg(index).display()),
+            history_code,
+        )
     };
     let (output, sessions) = (history(1, ""), cluster.data_dir(1).join("zkfast_sessions.log"));
     let line = format!("deleteall /it's a queue (41 znodes) by digest:mal_[2J_lory from {address}");
@@ -128,13 +132,13 @@ fn delete_is_undone(lines: &[&str]) {
 /// Danger: the snapshots of a few restarts purge the delete.
 #[test]
 fn delete_is_undone_after_rolling_restarts_under_load() {
-    delete_is_undone(&[]);
+    delete_is_undone(&[], 0);
 }
 
 /// Danger: each restarted member gets the leader's snapshot, which replaces the logs that have the delete.
 #[test]
 fn delete_is_undone_after_members_have_received_snapshots() {
-    delete_is_undone(&["forceSnapshotSync=true"]);
+    delete_is_undone(&["forceSnapshotSync=true"], 3);
 }
 
 fn deletes(path: &str, source: &Path) -> Vec<String> {

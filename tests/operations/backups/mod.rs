@@ -1,7 +1,9 @@
 //! A backup that succeeds has every acknowledged write, and never takes the place of a better one.
 
+mod copies;
 mod damaged;
 mod members;
+mod pipes;
 mod replacement;
 
 use std::{

@@ -41,6 +41,9 @@ pub const SAMPLES_MAX: usize = 100;
 /// A large group remembers this many of its first znodes, and up to as many of its latest.
 const REMEMBERED_MAX: usize = 1024;
 
+/// A session that writes below more parents than this has its older runs merged.
+const OPEN_RUNS_MAX: usize = 64;
+
 pub const DELETE: &str = "delete";
 
 /// A session's deletes are kept under [`DELETE`] while a delete of their parent may absorb them.
@@ -161,7 +164,34 @@ impl OpenRuns {
         self.changed.insert(path, is_kept);
     }
 
-    fn add(&mut self, parent: String, more: ChangeGroup) {
+    fn add(&mut self, parent: String, more: ChangeGroup, root: &str) {
+        self.join(parent, more);
+        if self.runs.len() > OPEN_RUNS_MAX {
+            self.merge_older_runs(root);
+        }
+    }
+
+    /// Moves the older half of the runs to their nearest few ancestors, because a busy session never pauses.
+    /// Their group is one line anyway, and the delete of such an ancestor still absorbs them. A run stays
+    /// below each ancestor of `root` that it was below, so that the deletes of those absorb exactly their own.
+    fn merge_older_runs(&mut self, root: &str) {
+        let mut older = Vec::from_iter(mem::take(&mut self.runs));
+        older.sort_by_key(|(_, run)| run.sum.last.0);
+        self.runs.extend(older.drain(older.len() / 2..));
+        let shared_depth = |parent: &str| {
+            parent.split('/').zip(root.split('/')).skip(1).take_while(|(own, other)| own == other).count()
+        };
+        let parents = Vec::from_iter(older.iter().map(|(parent, _)| (&**parent, shared_depth(parent))));
+        let keys =
+            |depth: usize| parents.iter().map(move |&(parent, shared)| ancestor(parent, depth.max(shared)));
+        let deepest = parents.iter().map(|(parent, _)| parent.matches('/').count()).max().unwrap_or(0);
+        let depth = Vec::from_iter(1..=deepest)
+            .partition_point(|depth| BTreeSet::from_iter(keys(*depth)).len() <= LISTED_MAX);
+        let keys = Vec::from_iter(keys(depth).map(str::to_owned));
+        keys.into_iter().zip(older).for_each(|(key, (_, run))| self.join(key, run));
+    }
+
+    fn join(&mut self, parent: String, more: ChangeGroup) {
         self.last_ms = self.last_ms.max(more.sum.last.1);
         let run = self.runs.remove(&parent).into_iter().chain([more]).reduce(ChangeGroup::joined);
         self.runs.extend(run.map(|run| (parent, run)));
@@ -173,6 +203,29 @@ impl OpenRuns {
             .flat_map(ChangeGroup::into_lines)
             .map(ChangeGroup::of)
             .reduce(ChangeGroup::joined)
+    }
+}
+
+/// The first `depth` names of `path`.
+fn ancestor(path: &str, depth: usize) -> &str {
+    path.match_indices('/').nth(depth).map_or(path, |(end, _)| &path[..end.max(1)])
+}
+
+/// A set of sessions. A server numbers its sessions in order, so a bit for each takes little memory.
+#[derive(Default)]
+struct SessionSet(BTreeMap<i64, u64>);
+
+impl SessionSet {
+    fn insert(&mut self, SessionId(id): SessionId) {
+        *self.0.entry(id >> 6).or_default() |= 1 << (id & 63);
+    }
+
+    /// The highest session below this one.
+    fn before(&self, SessionId(id): SessionId) -> Option<SessionId> {
+        self.0.range(..=id >> 6).rev().find_map(|(&word, &bits)| {
+            let lower = if word == id >> 6 { bits & ((1 << (id & 63)) - 1) } else { bits };
+            Some(SessionId((word << 6) | i64::from(lower.checked_ilog2()?)))
+        })
     }
 }
 
@@ -201,8 +254,8 @@ pub struct ChangeList {
     /// The scripts that have not ended, by author and kind.
     scripts: BTreeMap<(Option<String>, Option<&'static str>), ChangeGroup>,
     /// The sessions of all added changes. A range in an undo command must not span an unrelated one.
-    writers: BTreeSet<SessionId>,
-    /// The existing ephemerals whose creation the logs show.
+    writers: SessionSet,
+    /// The subtree's existing ephemerals whose creation the logs show.
     ephemerals: HashSet<String>,
     change_count: u64,
     /// The ended groups of each rank, oldest first.
@@ -271,7 +324,9 @@ impl ChangeList {
         if self.root != "/" && path.split('/').nth(1) != self.root.split('/').nth(1) {
             return;
         }
+        let is_listed = relative(&self.root, path).is_some();
         let is_ephemeral = match part {
+            _ if !is_listed => false,
             Txn::Create(create) => {
                 persistent_mode(create.mode).is_none() && self.ephemerals.insert(path.to_owned())
             }
@@ -281,6 +336,16 @@ impl ChangeList {
         self.change_count += 1;
         let (session, at) = (header.session, (header.zxid, header.time_ms));
         self.writers.insert(session);
+        let parent = split(path).map_or("/", |(parent, _)| parent);
+        if kind != DELETE {
+            // Another kind of write among the deleted siblings shows that this is no recursive delete.
+            if self.open.get(&(session, DELETE)).is_some_and(|open| open.runs.contains_key(parent)) {
+                self.end_deletes(session);
+            }
+            if !is_listed {
+                return;
+            }
+        }
         let mut change = HistoryLine {
             action,
             kind: Some(kind),
@@ -288,7 +353,7 @@ impl ChangeList {
             sessions: [session].into(),
             path: path.to_owned(),
             is_children: false,
-            samples: BTreeSet::from_iter(relative(&self.root, path).map(|_| path.to_owned())),
+            samples: BTreeSet::from_iter(is_listed.then(|| path.to_owned())),
             count: 1,
             first: at,
             last: at,
@@ -296,22 +361,14 @@ impl ChangeList {
             order: self.change_count,
             has_descendants: false,
         };
-        let parent = split(path).map_or("/", |(parent, _)| parent);
-        match self.open.get_mut(&(session, DELETE)) {
-            Some(open) if kind == DELETE => {
-                open.runs.remove(path).iter().for_each(|run| change.absorb(&run.sum))
-            }
-            // Another kind of write among the deleted siblings shows that this is no recursive delete.
-            Some(open) if open.runs.contains_key(parent) => self.end_deletes(session),
-            _ => {}
+        let open = self.open.entry((session, kind)).or_default();
+        if kind == DELETE {
+            open.runs.remove(path).iter().for_each(|run| change.absorb(&run.sum));
         }
-        if !change.samples.is_empty() || kind == DELETE {
-            let open = self.open.entry((session, kind)).or_default();
-            if relative(&self.root, path).is_some() {
-                open.remember(path.to_owned(), &self.root);
-            }
-            open.add(parent.to_owned(), ChangeGroup::of(change));
+        if is_listed {
+            open.remember(path.to_owned(), &self.root);
         }
+        open.add(parent.to_owned(), ChangeGroup::of(change), &self.root);
     }
 
     /// Adds the session's last deletes to its earlier ones. Recursive deletes form a group of their own instead.
@@ -327,7 +384,7 @@ impl ChangeList {
                 .for_each(|group| self.end(group));
         } else {
             let earlier = self.open.entry((session, EARLIER_DELETES)).or_default();
-            deletes.runs.into_iter().for_each(|(parent, run)| earlier.add(parent, run));
+            deletes.runs.into_iter().for_each(|(parent, run)| earlier.add(parent, run, &self.root));
             deletes.changed.into_keys().for_each(|path| earlier.remember(path, &self.root));
         }
     }
@@ -416,14 +473,6 @@ impl ChangeList {
 
     /// Ends the runs and the scripts that have had no change after `time_ms`.
     pub fn end_runs(&mut self, time_ms: i64) {
-        // A busy session never pauses, so its runs would pile up. They are merged, because its group is one
-        // line anyway. The merged run has no single parent.
-        for (_, open) in
-            self.open.iter_mut().filter(|(key, open)| key.1 != DELETE && open.runs.len() > LISTED_MAX)
-        {
-            let runs = OpenRuns { runs: mem::take(&mut open.runs), ..OpenRuns::default() };
-            runs.into_group().into_iter().for_each(|group| open.add(String::new(), group));
-        }
         let deletes = self.open.iter().filter(|((_, kind), open)| *kind == DELETE && open.last_ms <= time_ms);
         for session in Vec::from_iter(deletes.map(|((session, _), _)| *session)) {
             self.end_deletes(session);
@@ -436,11 +485,6 @@ impl ChangeList {
         for group in Vec::from_iter(runs.chain(scripts.map(|(_, script)| script))) {
             self.end(group);
         }
-    }
-
-    /// The number of runs that have not ended, each of which takes memory.
-    pub(super) fn open_run_count(&self) -> usize {
-        self.open.values().map(|open| open.runs.len()).sum()
     }
 
     /// The ended groups, oldest first. Call [`Self::end_runs`] first to include the open ones.
@@ -461,7 +505,7 @@ impl ChangeList {
     pub fn accident<'a>(&self, line: &'a HistoryLine) -> Accident<'a> {
         let mut sessions = Vec::<RangeInclusive<SessionId>>::new();
         for &session in &line.sessions {
-            let open = sessions.pop_if(|open| self.writers.range(..session).next_back() == Some(open.end()));
+            let open = sessions.pop_if(|open| self.writers.before(session) == Some(*open.end()));
             sessions.push(open.map_or(session, |open| *open.start())..=session);
         }
         Accident {
@@ -470,6 +514,7 @@ impl ChangeList {
             sessions,
             kind: line.kind,
             only_deletes: false,
+            is_open_ended: false,
         }
     }
 }
@@ -492,5 +537,38 @@ mod tests {
         let ranges =
             Vec::from_iter(list.finish().iter().map(|group| (group.sum.first.0.0, group.sum.last.0.0)));
         assert_eq!(ranges, [(1, 1), (2, 3)]);
+    }
+
+    /// Danger: merged runs are lost to a recursive delete, or bring other deletes into its count.
+    #[test]
+    fn wide_recursive_delete_is_exact_after_its_runs_were_merged() {
+        const PARENTS: usize = 5 * OPEN_RUNS_MAX;
+        let level = |top: &str, rest: &str| Vec::from_iter((0..PARENTS).map(|n| format!("{top}/{n}{rest}")));
+        let other = level("/a", "/lock");
+        // By levels, the deepest first, as Apache's `deleteall`.
+        let levels = ["/x/y", "/x", ""].map(|rest| level("/a/big", rest)).concat();
+        for root in ["/a/big", "/a/big/0/x", "/a/big/300"] {
+            let mut list = ChangeList::new(root, 100, HashMap::new());
+            let paths = other.iter().chain(&levels).map(String::as_str).chain(["/a/big"]);
+            for (zxid, path) in (1..).map(Zxid).zip(paths) {
+                let header =
+                    TxnHeader { session: SessionId(1), cxid: 0, zxid, time_ms: 0, kind: OpCode::Delete };
+                list.add(&header, &Txn::Delete { path: path.into() }, true);
+                assert!(list.open.values().all(|open| open.runs.len() <= OPEN_RUNS_MAX));
+            }
+            list.end_runs(i64::MAX);
+            let [ChangeGroup { sum, .. }] = &list.finish()[..] else { panic!("one group for {root}") };
+            let expected = ("/a/big", 3 * PARENTS as u64 + 1, PARENTS as i64 + 1);
+            assert_eq!((&*sum.path, sum.count, sum.first.0.0), expected, "{root}");
+        }
+    }
+
+    #[test]
+    fn session_set_finds_the_previous_session() {
+        let (ids, mut set) = ([-65, -64, -1, 0, 63, 64, 1000].map(SessionId), SessionSet::default());
+        ids.into_iter().for_each(|id| set.insert(id));
+        for id in (-70..1010).map(SessionId) {
+            assert_eq!(set.before(id), ids.into_iter().rfind(|other| *other < id));
+        }
     }
 }

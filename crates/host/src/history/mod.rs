@@ -3,7 +3,9 @@
 pub mod changes;
 pub mod clients;
 pub mod logged_change;
+pub mod missing;
 mod past_access;
+pub mod past_node;
 pub mod routine;
 pub mod selection;
 pub mod span;

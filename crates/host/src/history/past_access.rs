@@ -11,9 +11,9 @@
 //! An ACL that the files no longer hold grants nothing. The visitor chooses where a page ends, so the replay
 //! continues past the page for as long as a later ACL can matter.
 
-use super::logged_change::LoggedChange;
+use super::{logged_change::LoggedChange, past_node::PastNode};
 use std::{collections::BTreeMap, ops::RangeInclusive};
-use zkfast_wire::{Acl, Perms, Stat, Txn, Zxid};
+use zkfast_wire::{Acl, Perms, Stat, Zxid};
 
 /// The visitor for whom a history is searched.
 pub struct HistoryVisitor<'a> {
@@ -86,56 +86,51 @@ pub(super) struct AclReplay<'a> {
     visitor: &'a HistoryVisitor<'a>,
     /// The zxids of the page. Only their states are tracked.
     wanted: RangeInclusive<Zxid>,
-    /// The version of the ACL in force and the access under it, if they are known.
-    acl: Option<(i32, Access)>,
+    /// The znode as far as it is known. An unknown ACL is empty.
+    node: PastNode,
+    /// The access under that ACL.
+    access: Access,
     open: Vec<OpenState>,
     closed: BTreeMap<Zxid, Access>,
 }
 
 impl<'a> AclReplay<'a> {
     pub(super) fn new(visitor: &'a HistoryVisitor<'a>, wanted: RangeInclusive<Zxid>) -> Self {
-        Self { visitor, wanted, acl: None, open: Vec::new(), closed: BTreeMap::new() }
+        let (node, access) = (PastNode::default(), Access::Unknown);
+        Self { visitor, wanted, node, access, open: Vec::new(), closed: BTreeMap::new() }
     }
 
     /// Begins with the znode of a snapshot, as the first wanted state.
-    pub(super) fn begin_with(&mut self, acl: &[Acl<'_>], aversion: i32) {
-        self.acl = Some((aversion, self.visitor.access_under(acl)));
+    pub(super) fn begin_with(&mut self, node: PastNode) {
+        self.enter(node);
         self.track(*self.wanted.start(), true);
     }
 
     pub(super) fn add(&mut self, change: &LoggedChange<'_>) {
         let zxid = change.header.zxid;
-        match change.part {
-            Txn::Create(create) => {
-                // Old logs do not list the ephemerals that the end of a session has deleted.
-                self.interrupt();
-                self.acl = Some((0, self.visitor.access_under(&create.acl)));
-                self.track(zxid, true);
-            }
-            Txn::SetData(_) | Txn::Reconfig(_) => {
-                self.open.iter_mut().for_each(|state| state.holds_value = false);
-                self.track(zxid, true);
-            }
-            Txn::SetAcl { acl, version, .. } => {
-                let access = self.visitor.access_under(acl);
+        let Some(new) = PastNode::after(change, Some(&self.node)) else {
+            self.track(zxid, false);
+            self.open.iter_mut().for_each(|state| state.access = state.access.min(self.access));
+            return self.close_states();
+        };
+        match change.action {
+            // Old logs do not list the ephemerals that the end of a session has deleted.
+            "create" => self.interrupt(),
+            "setAcl" => {
+                let access = self.visitor.access_under(&new.acl);
                 // A snapshot of Apache can have a later ACL than its zxid.
-                let is_next_version = self.acl.is_some_and(|(old, _)| old.wrapping_add(1) == *version);
+                let is_next_version =
+                    self.aversion().is_some_and(|old| old.wrapping_add(1) == new.stat.aversion);
                 for state in &mut self.open {
                     state.access = state.access.min(if state.holds_value { access } else { Access::Allowed });
                     state.access =
                         state.access.min(if is_next_version { Access::Allowed } else { Access::Unknown });
                 }
-                self.acl = Some((*version, access));
-                self.track(zxid, false);
             }
-            // Each other change deletes the znode.
-            _ => {
-                self.track(zxid, false);
-                let last = self.access_now();
-                self.open.iter_mut().for_each(|state| state.access = state.access.min(last));
-                self.close_states();
-            }
+            _ => self.open.iter_mut().for_each(|state| state.holds_value = false),
         }
+        self.enter(new);
+        self.track(zxid, change.action != "setAcl");
     }
 
     /// Whether no change after `reached` can hide a wanted state.
@@ -162,17 +157,22 @@ impl<'a> AclReplay<'a> {
 
     /// Whether today's stat proves that the replay has seen each past ACL that counts for `state`.
     fn has_all_acls(&self, state: &OpenState) -> bool {
-        self.visitor.aversion_if_older(state.zxid).is_some_and(|current| {
-            !state.holds_value || self.acl.is_some_and(|(aversion, _)| aversion == current)
-        })
+        self.visitor
+            .aversion_if_older(state.zxid)
+            .is_some_and(|current| !state.holds_value || self.aversion() == Some(current))
     }
 
-    fn access_now(&self) -> Access {
-        self.acl.map_or(Access::Unknown, |(_, access)| access)
+    /// The version of the ACL in force, if it is known.
+    fn aversion(&self) -> Option<i32> {
+        (!self.node.acl.is_empty()).then_some(self.node.stat.aversion)
+    }
+
+    fn enter(&mut self, node: PastNode) {
+        (self.access, self.node) = (self.visitor.access_under(&node.acl), node);
     }
 
     fn track(&mut self, zxid: Zxid, holds_value: bool) {
-        let access = self.access_now();
+        let access = self.access;
         match self.open.last_mut() {
             Some(last) if last.zxid == zxid => {
                 last.access = last.access.min(access);
@@ -184,7 +184,7 @@ impl<'a> AclReplay<'a> {
     }
 
     fn close_states(&mut self) {
-        self.acl = None;
+        self.enter(PastNode::default());
         for state in self.open.drain(..) {
             let access = self.closed.entry(state.zxid).or_insert(state.access);
             *access = state.access.min(*access);

@@ -29,6 +29,8 @@ pub struct Accident<'a> {
     pub sessions: Vec<RangeInclusive<SessionId>>,
     pub kind: Option<&'a str>,
     pub only_deletes: bool,
+    /// The operator's selection would also include changes after the end of the source.
+    pub is_open_ended: bool,
 }
 
 impl Accident<'_> {

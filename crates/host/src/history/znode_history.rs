@@ -8,7 +8,9 @@ use super::{
     changes::{ChangeList, DELETE, PAUSE_MS_MAX, STEP_PAUSE_MS_MAX},
     clients::{KnownClients, server_of},
     logged_change::LoggedChange,
+    missing::{self, MissingPeriod},
     past_access::{Access, AclReplay, HistoryVisitor},
+    past_node::PastNode,
     span::LogSpan,
     undo_command::Undo,
 };
@@ -19,7 +21,6 @@ use serde::Serialize;
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
     io,
-    sync::Arc,
     time::{Duration, Instant},
 };
 use zkfast_client::path::relative;
@@ -44,8 +45,6 @@ const PAGE_TRANSACTIONS_MAX: usize = 50;
 const PAGE_BYTES_MAX: usize = 2 << 20;
 /// Of a multi that changes the znode more often, only the last parts are listed.
 const PARTS_MAX: usize = 8;
-/// Bounds the memory for grouping deletes. A recursive delete has few unfinished parents at a time.
-const OPEN_RUNS_MAX: usize = 1000;
 
 /// A request for one page of a znode's history.
 pub struct ZnodeSearch {
@@ -69,6 +68,8 @@ struct FoundRecords {
     is_full: bool,
     /// The zxid and the time at which the range begins.
     first: Option<(Zxid, i64)>,
+    /// The zxid and the time at which a single stretch ends.
+    last: Option<(Zxid, i64)>,
     /// A later page cannot continue the range without a gap, for this reason.
     gap: Option<String>,
     /// The newest transaction that is left for the next page.
@@ -86,13 +87,6 @@ impl FoundRecords {
             self.is_full = true;
         }
     }
-}
-
-/// The znode in a snapshot.
-struct StoredZnode {
-    state: PastZnode,
-    acl: Arc<[Acl<'static>]>,
-    aversion: i32,
 }
 
 /// One page of a znode's history. The console's `replies.d.ts` describes this type and the next two.
@@ -156,11 +150,19 @@ impl ZnodeSearch {
         let superseded = self.dirs.superseded().into_iter();
         let mut parts = Vec::from_iter(superseded.filter_map(|(_, dirs)| Some((dirs.logs().ok()?, dirs))));
         parts.push((self.dirs.logs()?, self.dirs.clone()));
-        parts.retain(|(logs, _)| logs.first().is_some_and(|oldest| oldest.zxid <= self.through));
+        // The newest part has only that snapshot until the next write. Its empty page shows the gap.
+        let start = |logs: &[NamedFile], dirs: &DataDirs| match logs.first() {
+            None if dirs.logs == self.dirs.logs => Some(dirs.snapshots().ok()?.first()?.zxid),
+            oldest => Some(oldest?.zxid),
+        };
+        parts.retain(|(logs, dirs)| start(logs, dirs).is_some_and(|start| start <= self.through));
         let (logs, dirs) = parts.pop().unwrap_or((Vec::new(), self.dirs.clone()));
         let snapshots = dirs.snapshots()?;
 
         let mut found = self.search(&logs, started);
+        if let ([], Some(snapshot)) = (&logs[..], snapshots.first()) {
+            found.next_page = found.next_page.min(Zxid(snapshot.zxid.0 - 1));
+        }
         let is_exhausted = logs.first().is_none_or(|oldest| oldest.zxid > found.next_page);
         let decoded = found.transactions.iter().filter_map(|bytes| Txn::decode_record(bytes).ok());
         let decoded = Vec::from_iter(decoded.rev());
@@ -195,7 +197,7 @@ impl ZnodeSearch {
             if access_to_all.is_none() {
                 let mut replay = AclReplay::new(visitor, since..=newest.zxid);
                 if let Some(stored) = &stored {
-                    replay.begin_with(&stored.acl, stored.aversion);
+                    replay.begin_with(stored.clone());
                 }
                 let after = match snapshot {
                     Some(snapshot) => snapshot.zxid,
@@ -216,11 +218,17 @@ impl ZnodeSearch {
             }
             base = stored.filter(|_| has_base).map(|stored| match access_to(since).hidden() {
                 Some(hidden) => PastZnode::Hidden { hidden },
-                None => stored.state,
+                None => PastZnode::Stored {
+                    data: base64(stored.data.as_deref()),
+                    version: stored.stat.version,
+                    acl: masked_text(&stored.acl),
+                },
             });
         }
         if is_exhausted && !parts.is_empty() {
             found.gap.get_or_insert("This server was down or behind, and received a snapshot.".to_owned());
+        } else if is_exhausted && let through @ Some(_) = missing::before_logs(&snapshots, &logs) {
+            found.gap.get_or_insert(lack_text(MissingPeriod { after: None, through }));
         }
         Ok(ZnodeHistory {
             changes: rows,
@@ -319,6 +327,11 @@ impl ZnodeSearch {
         while let Some(log) = logs.iter().rfind(|log| log.zxid <= found.next_page) {
             match self.search_stretch(log, found.next_page, started + READ_TIME_MAX) {
                 Ok(mut older) => {
+                    if let Some(period) = hole_after(&older, found.first, logs) {
+                        // The page ends at the hole, so that no value is compared with one from before it.
+                        found.gap = Some(lack_text(period));
+                        break;
+                    }
                     found.transactions.into_iter().for_each(|transaction| older.push(transaction));
                     older.first = older.first.or(found.first);
                     found = older;
@@ -347,7 +360,8 @@ impl ZnodeSearch {
         let mut found = FoundRecords::default();
         let zxids = Zxid(through.0.saturating_sub(STRETCH_ZXIDS))..=through;
         log_scan::scan_stretch(log, zxids, deadline, &mut |record| {
-            found.first.get_or_insert_with(|| (record.zxid, time_of(record)));
+            found.last = Some((record.zxid, time_of(record)));
+            found.first = found.first.or(found.last);
             if finder.find(record.transaction).is_some()
                 && let Ok((header, txn, _)) = Txn::decode_record(record.transaction)
                 && !self.changes(&header, &txn).is_empty()
@@ -382,7 +396,6 @@ impl ZnodeSearch {
                     {
                         list.add(&header, &txn, true);
                         last_ms = last_ms.max(time_ms).min(delete.time_ms.saturating_add(PAUSE_MS_MAX));
-                        is_open &= list.open_run_count() <= OPEN_RUNS_MAX;
                     }
                     is_open &= time_ms.saturating_sub(last_ms) <= STEP_PAUSE_MS_MAX;
                     is_open
@@ -406,18 +419,28 @@ impl ZnodeSearch {
 
     /// The znode's data and ACL in `snapshot`. `None` if the snapshot already includes the transaction
     /// `before` or a later one, as a fuzzy snapshot of Apache can.
-    fn in_snapshot(&self, snapshot: &NamedFile, before: Zxid, deadline: Instant) -> Option<StoredZnode> {
+    fn in_snapshot(&self, snapshot: &NamedFile, before: Zxid, deadline: Instant) -> Option<PastNode> {
         let mut state = None;
         let facts = snapshot_scan::scan_znode(&snapshot.path, &self.path, deadline, |node| {
-            let (data, acl) = (base64(node.data), masked_text(&node.acl));
-            state = Some(StoredZnode {
-                state: PastZnode::Stored { data, version: node.stat.version, acl },
-                acl: node.acl,
-                aversion: node.stat.aversion,
-            });
+            state = Some(PastNode::stored(node));
         });
         state.filter(|_| facts.is_ok_and(|facts| facts.newest < before))
     }
+}
+
+fn lack_text(period: MissingPeriod) -> String {
+    format!("This server's logs lack {period}.")
+}
+
+/// The transactions that are missing between a stretch and the range that begins at `next`.
+fn hole_after(
+    stretch: &FoundRecords,
+    next: Option<(Zxid, i64)>,
+    logs: &[NamedFile],
+) -> Option<MissingPeriod> {
+    let ((last, _), (next, next_ms)) = stretch.last.zip(next)?;
+    let period = MissingPeriod { after: stretch.last, through: Some((Zxid(next.0 - 1), next_ms)) };
+    logs.iter().any(|log| log.zxid == next && log_scan::may_follow_hole(log, last)).then_some(period)
 }
 
 fn time_of(record: Record<'_>) -> i64 {
@@ -452,7 +475,7 @@ fn row(
         Some(hidden) => {
             (undo.map(|undo| UndoHint { count: None, ..undo }), Some(PastZnode::Hidden { hidden }))
         }
-        None => (undo, state_after(change.part)),
+        None => (undo, written_fields(change)),
     };
     ZnodeChange {
         zxid: zxid.to_string(),
@@ -467,16 +490,13 @@ fn row(
 }
 
 /// The parts of the znode that a transaction has set.
-fn state_after(txn: &Txn<'_>) -> Option<PastZnode> {
-    Some(match txn {
-        Txn::Create(create) => {
-            PastZnode::Created { data: base64(create.data), acl: masked_text(&create.acl) }
-        }
-        Txn::SetData(set) | Txn::Reconfig(set) => {
-            PastZnode::NewData { data: base64(set.data), version: set.version }
-        }
-        Txn::SetAcl { acl, .. } => PastZnode::NewAcl { acl: masked_text(acl) },
-        _ => return None,
+fn written_fields(change: &LoggedChange<'_>) -> Option<PastZnode> {
+    let new = PastNode::after(change, Some(&PastNode::default()))?;
+    let (data, acl) = (base64(new.data.as_deref()), masked_text(&new.acl));
+    Some(match change.action {
+        "create" => PastZnode::Created { data, acl },
+        "setAcl" => PastZnode::NewAcl { acl },
+        _ => PastZnode::NewData { data, version: new.stat.version },
     })
 }
 

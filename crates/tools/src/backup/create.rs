@@ -70,7 +70,7 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
             let options = CopyOptions { from, data_log_dir, history: arguments.history, until: None };
             let mut salvage = Salvage::of_process(arguments.salvage);
             let copy = |writer: &mut _| copy_files(&dirs, &options, &mut salvage, writer, &printer);
-            let (writer, last) = create(path, &source.to_string_lossy(), copy)?;
+            let (writer, last) = create(path, &source.to_string_lossy(), &printer, copy)?;
             (writer, last, salvage.has_loss)
         }
         None => {
@@ -81,7 +81,9 @@ pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {
                 (writer, Position { last: span.last, checksum: span.last_checksum, offset: None })
             } else {
                 let source = arguments.connection.admin_addresses();
-                create(path, &source, |writer| follow::first_snapshot(&mut remote, writer, &printer))?
+                create(path, &source, &printer, |writer| {
+                    follow::first_snapshot(&mut remote, writer, &printer)
+                })?
             };
             let has_gap = if arguments.follow {
                 printer.end_bar();
@@ -149,6 +151,7 @@ struct Description<'a> {
 fn create<T>(
     path: &Path,
     source: &str,
+    printer: &Printer,
     fill: impl FnOnce(&mut BackupWriter) -> Result<T, ToolError>,
 ) -> Result<(BackupWriter, T), ToolError> {
     let program = format!("zkfast {}", version::full());
@@ -158,6 +161,7 @@ fn create<T>(
         let handle = file.try_clone().map_err(ToolError::at(&label))?;
         let mut writer = BackupWriter::create_unnamed(handle, &label, &description)?;
         let filled = fill(&mut writer)?;
+        printer.stage("writing to standard output", None);
         // The writer does not move the file's position.
         io::copy(&mut file, &mut io::stdout())
             .and_then(|_| io::stdout().flush())
@@ -168,6 +172,7 @@ fn create<T>(
     let partial = path.with_added_extension("partial");
     let mut writer = BackupWriter::create(&partial, &description)?;
     let finished = fill(&mut writer).and_then(|filled| {
+        printer.stage("comparing with the old backup", None);
         replacement::check(path, &partial)?;
         writer.rename(path)?;
         Ok(filled)

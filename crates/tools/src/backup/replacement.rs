@@ -4,20 +4,15 @@
 //! before, and its clients may recreate their znodes. So the children of `/` are compared as well.
 
 use super::salvage::own_command;
-use crate::{error::ToolError, files::replay::restorable_mode};
-use std::{collections::HashMap, path::Path};
-use zkfast_client::path;
+use crate::error::ToolError;
+use std::{collections::HashMap, path::Path, rc::Rc};
+use zkfast_client::{CreateMode, path};
 use zkfast_host::{
-    history::logged_change::{LoggedChange, persistent_mode},
+    history::past_node::{NodeFollower, PastNode, PastState},
     text::shell_word,
 };
-use zkfast_storage::{
-    backup_file::{BackupItem, BackupReader},
-    snapshot::InvalidSnapshot,
-    snapshot_scan::{self, SnapshotEntry, StoredNode},
-};
-use zkfast_tree::owned::Owner;
-use zkfast_wire::{Txn, Zxid};
+use zkfast_storage::backup_file::{BackupItem, BackupReader};
+use zkfast_wire::{StatPersisted, Txn, Zxid};
 
 /// Fails if `old` is a backup, and the backup `new` does not continue its history.
 pub(super) fn check(old: &Path, new: &Path) -> Result<(), ToolError> {
@@ -68,38 +63,39 @@ impl Outline {
     fn of(backup: &Path) -> Option<Self> {
         let mut reader = BackupReader::open(backup).ok()?;
         let span = reader.index(|_| {}).spans.pop()?;
-        let (mut top_znodes, mut top_creates) = (HashMap::new(), 0);
-        let snapshot = BackupReader::open(backup).ok()?.into_snapshot(&span);
-        let scanned = snapshot_scan::scan::<InvalidSnapshot>(snapshot, |entry| {
-            let SnapshotEntry::Node(StoredNode { path, stat, .. }) = entry else { return Ok(()) };
-            if path == "/" {
-                top_creates = stat.cversion;
-            } else if restorable_mode(Owner::decode(stat.ephemeral_owner, true)).is_some() {
-                top_znodes.extend(top_key(path).map(|key| (key, (stat.czxid, stat.ctime_ms))));
-            }
-            Ok(())
-        });
-        scanned.ok()?;
+        let mut outline = Self { last: span.last, top_znodes: HashMap::new(), top_creates: 0 };
+        outline.load(BackupReader::open(backup).ok()?.into_snapshot(&span)).ok()?;
         reader.seek(&span);
         while let Ok(Some(item)) = reader.next_item() {
             let BackupItem::Transaction(record) = item else { continue };
             let Ok((header, txn, _)) = Txn::decode_record(record.transaction) else { break };
-            for change in LoggedChange::all(&header, &txn) {
-                match (top_key(change.path), change.part) {
-                    (Some(key), Txn::Create(create)) => {
-                        top_creates = top_creates.max(create.parent_cversion);
-                        top_znodes.extend(
-                            persistent_mode(create.mode).map(|_| (key, (header.zxid, header.time_ms))),
-                        );
-                    }
-                    (Some(key), Txn::Delete { .. } | Txn::DeleteContainer { .. }) => {
-                        _ = top_znodes.remove(&key)
-                    }
-                    _ => {}
-                }
-            }
+            outline.apply(&header, &txn, |_, _, _| {});
         }
-        Some(Self { last: span.last, top_znodes, top_creates })
+        Some(outline)
+    }
+}
+
+/// Follows `/` and its children. It keeps neither paths nor data, because a tree may be flat.
+impl NodeFollower for Outline {
+    fn state(&self, path: &str) -> Option<PastState> {
+        let stat = match path {
+            "/" => Some(StatPersisted { cversion: self.top_creates, ..StatPersisted::default() }),
+            _ => (self.top_znodes.get(&top_key(path)?)).map(|&(czxid, ctime_ms)| StatPersisted {
+                czxid,
+                ctime_ms,
+                ..StatPersisted::default()
+            }),
+        };
+        let mode = Some(CreateMode::Persistent);
+        Some(stat.map(|stat| Rc::new(PastNode { mode, stat, ..PastNode::default() })))
+    }
+
+    fn store(&mut self, path: &str, state: PastState) {
+        match (top_key(path), state.filter(|node| node.mode.is_some())) {
+            (None, root) => self.top_creates = root.map_or(0, |root| root.stat.cversion),
+            (Some(key), Some(node)) => _ = self.top_znodes.insert(key, (node.stat.czxid, node.stat.ctime_ms)),
+            (Some(key), None) => _ = self.top_znodes.remove(&key),
+        }
     }
 }
 

@@ -70,6 +70,7 @@ pub(super) fn check_digest(
     salvage: &mut Salvage,
     printer: &Printer,
 ) -> Result<(), ToolError> {
+    printer.stage("comparing digests", None);
     tree.settle_digest();
     digest_finding(tree, source).map_or(Ok(()), |finding| salvage.accept_loss(finding, printer))
 }
@@ -90,7 +91,10 @@ struct RestoreJson<'a> {
 pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
     let until = arguments.before.map(|zxid| HistoryPoint::Zxid(Zxid(zxid.0 - 1))).or(arguments.until);
     let destinations = destinations(arguments)?;
-    let path = place::file_or_standard_input(&arguments.backup)?;
+    let path = match until {
+        Some(_) => place::file_or_piped(&arguments.backup, &[FileKind::Backup], "a backup")?,
+        None => place::file_or_standard_input(&arguments.backup)?,
+    };
     let mut printer = Printer::new(arguments.format);
     let mut salvage = Salvage::of_process(arguments.salvage);
     let SavedState { mut tree, time_ms, epoch } = match ToolInput::of(path, None)? {
@@ -106,6 +110,7 @@ pub(crate) fn run(arguments: &RestoreArguments) -> Result<ExitCode, ToolError> {
     };
     check_digest(&mut tree, path, &mut salvage, &printer)?;
 
+    printer.stage("opening the directories", None);
     let targets = destinations
         .iter()
         .map(|destination| open(destination, arguments.force))
@@ -293,6 +298,7 @@ pub(super) fn load_backup(
     };
     if let Some(mut crossings) = until.and_then(TimeCrossings::just_after) {
         let mut reader = BackupReader::open(path)?;
+        printer.stage("checking the times", None);
         // Damage was reported above, and a backup that is kept current may have grown since.
         while let Ok(Some(item)) = reader.next_item() {
             if let BackupItem::Transaction(record) = item

@@ -31,7 +31,7 @@ pub(crate) fn load(
     until: Option<HistoryPoint>,
     salvage: &mut Salvage,
 ) -> Result<(Tree, Option<i64>), ToolError> {
-    let mut printer = Printer::new(FormatOption::default());
+    let printer = Printer::new(FormatOption::default());
     let input = ToolInput::of(source, data_log_dir)?;
     let SavedState { mut tree, time_ms, .. } = match &input {
         ToolInput::File(FileKind::Backup) => load_backup(source, until, salvage, &printer)?,
@@ -45,6 +45,7 @@ pub(crate) fn load(
             // A member sets its old files aside when it receives a snapshot. They may have the wanted state.
             let superseded = dirs.superseded();
             let parts = superseded.iter().map(|(_, part)| part).chain([dirs]);
+            printer.stage("searching the logs", None);
             let zxid = until.map(|until| zxid_at(until, parts, source)).transpose()?.flatten();
             let older =
                 superseded.iter().find(|(end, _)| zxid.is_some_and(|zxid| zxid < *end)).map(|(_, part)| part);
@@ -62,7 +63,6 @@ pub(crate) fn load(
         }
         _ => return Err(input.wrong_kind(source, "a backup or a data directory")),
     };
-    printer.end_bar();
     check_digest(&mut tree, source, salvage, &printer)?;
     Ok((tree, time_ms))
 }

@@ -223,7 +223,7 @@ pub(crate) struct SnapshotDiffArguments {
     pub(super) new: PathBuf,
     #[command(flatten)]
     pub(super) subtree: SubtreeOption,
-    /// Compare versions, zxids, times and owners too, not only data and ACLs.
+    /// Compare zxids, times, owners and exact counters too, not only data, ACLs and versions.
     #[arg(long)]
     pub(super) stat: bool,
     #[command(flatten)]

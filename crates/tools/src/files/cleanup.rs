@@ -1,5 +1,6 @@
 //! `zkfast cleanup`, our `zkCleanup.sh`: removes old snapshots and logs, also while a zkfast server runs.
 
+use super::output::Printer;
 use crate::{
     arguments::CleanupArguments,
     installation::search::find_named_config,
@@ -46,6 +47,8 @@ pub(crate) fn run(arguments: &CleanupArguments) -> Result<ExitCode, StartError> 
         ));
     }
     let dirs = DataDirs::new(data_dir, lines.get("dataLogDir").map(Path::new));
+    let printer = Printer::new(arguments.format);
+    printer.stage("checking and removing files", None);
     refuse_occupied(&dirs).map_err(|refusal| {
         StartError::new(
             refusal.into_parts().0,
@@ -58,6 +61,7 @@ pub(crate) fn run(arguments: &CleanupArguments) -> Result<ExitCode, StartError> 
         entries.filter_map(|entry| Some((entry.path(), entry.metadata().ok()?.mtime()))).collect();
     let purged = purge(&dirs, arguments.count as usize, &PurgeMark::default())
         .map_err(|error| StartError::new(error.to_string(), hint))?;
+    drop(printer);
     for path in &purged.invalid {
         eprintln!("zkfast: {} is damaged and does not count among the snapshots to keep.", path.display());
     }

@@ -5,11 +5,13 @@
 
 use super::{
     arguments::HistoryArguments,
+    coverage::LogQuery,
     diff::{self, FieldDiff},
     log,
     output::Printer,
     place::ToolInput,
-    replay::{FollowedNodes, HistoryPart, PastState},
+    replay::{self, FollowedNodes, HistoryPart, PastState},
+    source_config::SourceConfig,
 };
 use crate::{error::ToolError, text::json::AsText};
 use serde::Serialize;
@@ -19,17 +21,16 @@ use std::{
     path::Path,
     process::ExitCode,
 };
-use zkfast_config::{Config, ensemble::HostPort, zoo_cfg::is_wildcard};
 use zkfast_host::{
     history::{
         changes::{ChangeList, DELETE, HistoryLine, SAMPLES_MAX},
         clients::{KnownClients, server_of},
+        missing::MissingPeriod,
         routine,
         selection::Accident,
         span::{LogSpan, time_text},
         undo_command::Undo,
     },
-    installation::scripts,
     text::escaped,
 };
 use zkfast_storage::session_log::{self, SessionClient};
@@ -41,6 +42,24 @@ struct HistoryJson<'a> {
     changes: Vec<ChangeJson<'a>>,
     left_out: usize,
     searched: Vec<SpanJson>,
+    missing: Vec<MissingJson>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MissingJson {
+    after_zxid: Option<AsText<Zxid>>,
+    after_time: Option<String>,
+    through_zxid: Option<AsText<Zxid>>,
+    through_time: Option<String>,
+}
+
+impl MissingJson {
+    fn of(&MissingPeriod { after, through }: &MissingPeriod) -> Self {
+        let [(after_zxid, after_time), (through_zxid, through_time)] =
+            [after, through].map(|end| end.map(|(zxid, ms)| (AsText(zxid), time_text(ms))).unzip());
+        Self { after_zxid, after_time, through_zxid, through_time }
+    }
 }
 
 #[derive(Serialize)]
@@ -98,18 +117,25 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
     };
     let mut changes = list(arguments.limit);
     let mut extended = may_fold.then(|| list(arguments.limit.saturating_mul(FOLDED_FACTOR)));
-    let (parts, mut spans) = (HistoryPart::all(source, input)?, Vec::new());
-    for part in &parts {
-        let span = log::read(&part.input, source, None, &mut printer, |_, (header, txn, _)| {
+    let parts = HistoryPart::all(source, &input)?;
+    let (range, mut current_part) = (&arguments.range, 0);
+    let mut query = LogQuery::new(range, &arguments.selection.by);
+    let (whole, each) =
+        replay::read_parts(&input, &parts, range.since, &mut printer, |part, (header, txn, _)| {
+            query.add(&header, &txn);
+            let begins_part = std::mem::replace(&mut current_part, part) != part;
             for list in extended.iter_mut().chain([&mut changes]) {
-                list.add(&header, &txn, arguments.range.includes(&header));
+                if begins_part {
+                    list.end_runs(i64::MAX);
+                }
+                list.add(&header, &txn, range.includes(&header));
             }
-            Ok(())
         })?;
-        extended.iter_mut().chain([&mut changes]).for_each(|list| list.end_runs(i64::MAX));
-        undo.states.push(part.oldest.zip(span).map(|(oldest, span)| oldest..span.last.0).unwrap_or_default());
-        spans.extend(span);
-    }
+    extended.iter_mut().chain([&mut changes]).for_each(|list| list.end_runs(i64::MAX));
+    undo.states.extend(parts.iter().zip(&each).map(|(part, extent)| {
+        part.oldest.zip(extent.span).map(|(oldest, span)| oldest..span.last.0).unwrap_or_default()
+    }));
+    let spans = Vec::from_iter(each.iter().filter_map(|extent| extent.span));
     let mut groups = changes.finish();
     // Folded lines must not count against --limit. So use the extended list if its other lines fit.
     if let Some(mut extended) = extended {
@@ -198,8 +224,11 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
         last_zxid: AsText(last.0),
         last_time: time_text(last.1),
     });
-    let json = HistoryJson { changes: rows, left_out: dropped, searched: searched.collect() };
+    let periods = query.missing_from_listing(&whole, input.is_directories());
+    let missing = periods.iter().map(MissingJson::of).collect();
+    let json = HistoryJson { changes: rows, left_out: dropped, searched: searched.collect(), missing };
     printer.result(&text.join("\n"), &json)?;
+    log::report_missing(source, &periods, &mut printer)?;
     printer.finish()
 }
 
@@ -282,14 +311,5 @@ fn as_text(line: &HistoryLine, client: Option<&SessionClient>) -> String {
 
 /// The client address in a `zoo.cfg`.
 pub(crate) fn client_address(config: &Path) -> Option<String> {
-    let cfg = Config::load(config, &scripts::server_flags(config), None).ok()?;
-    let (host, port) = cfg
-        .listen
-        .port
-        .map(|port| (cfg.listen.host, port))
-        .or(cfg.tls.port.map(|port| (cfg.tls.host, port)))?;
-    Some(
-        HostPort { host: host.filter(|host| !is_wildcard(host)).unwrap_or("localhost".to_owned()), port }
-            .to_string(),
-    )
+    SourceConfig::read(config)?.client_address()
 }

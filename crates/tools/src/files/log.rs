@@ -2,8 +2,10 @@
 
 use super::{
     arguments::{LogDumpArguments, LogRepairArguments},
+    coverage::{LogExtent, LogQuery},
     output::{JsonFields, Printer, data_text, put, put_data},
     place::{self, ToolInput},
+    point::HistoryPoint,
 };
 use crate::{error::ToolError, text::json::AsText};
 use serde::Serialize;
@@ -12,13 +14,14 @@ use zkfast_host::{
     admin::export_format::acl_json,
     history::{
         logged_change::{has_failed, path_of},
-        span::{LogSpan, time_text},
+        missing::{self, MissingPeriod},
+        span::time_text,
     },
     text::{acl_text, escaped},
 };
 use zkfast_storage::{
     backup_file::{BackupItem, BackupReader},
-    data_dirs::first_log_after,
+    data_dirs::{NamedFile, first_log_after},
     lock::{DirectoryLock, LOCK_NAME, await_vacancy},
     log_repair::{LogSurvey, LossPolicy, LostStretch},
     log_scan::{self, Finding, LogEvent, ScanOptions},
@@ -33,45 +36,87 @@ use zkfast_wire::{
 /// Prints transactions (O113).
 pub(crate) fn dump(arguments: &LogDumpArguments) -> Result<ExitCode, ToolError> {
     let path = &*arguments.source;
-    let mut printer = Printer::streaming(arguments.format);
-    let span = read(&ToolInput::of(path, None)?, path, None, &mut printer, |printer, decoded| {
-        if arguments.range.includes(&decoded.0) { print_record(printer, arguments, decoded) } else { Ok(()) }
+    let (input, range) = (ToolInput::of(path, None)?, &arguments.range);
+    let mut printer = Printer::new(arguments.format);
+    let extent = read(&input, path, ReadStart::Since(range.since), &mut printer, |printer, decoded| {
+        if range.includes(&decoded.0) { print_record(printer, arguments, decoded) } else { Ok(()) }
     })?;
+    let has_range = range.since.or(range.until).is_some();
     // An empty result must not suggest that nothing ever happened.
-    if arguments.subtree.path != "/" || arguments.range.since.or(arguments.range.until).is_some() {
+    if arguments.subtree.path != "/" || has_range {
         printer.flush()?;
-        printer.note(
-            span.map_or("there are no transactions to search".to_owned(), |span| format!("searched {span}")),
-        );
+        let searched = extent.span.map(|span| format!("searched {span}"));
+        printer.note(searched.unwrap_or("there are no transactions to search".to_owned()));
+    }
+    if has_range {
+        let missing = LogQuery::new(range, &[]).missing_from_listing(&extent, input.is_directories());
+        report_missing(path, &missing, &mut printer)?;
     }
     printer.finish()
 }
 
-type DecodedRecord<'a> = (TxnHeader, Txn<'a>, Option<TxnDigest>);
+/// Warns of each period, which makes the exit code 3.
+pub(super) fn report_missing(
+    source: &Path,
+    periods: &[MissingPeriod],
+    printer: &mut Printer,
+) -> Result<(), ToolError> {
+    periods.iter().try_for_each(|period| {
+        let message = format!(
+            "lacks {period}, so changes may be missing. Search another member, or a backup of that period"
+        );
+        printer.report(&Finding::warning(source, message))
+    })
+}
+
+pub(super) type DecodedRecord<'a> = (TxnHeader, Txn<'a>, Option<TxnDigest>);
+
+/// Where [`read`] begins.
+#[derive(Clone, Copy)]
+pub(super) enum ReadStart {
+    /// It visits only the later transactions, and skips damage among the earlier ones.
+    After(Zxid),
+    /// It skips the logs that end before this point, and checks the others thoroughly.
+    Since(Option<HistoryPoint>),
+}
+
+/// The index of the last log that begins before `since`. `None` if all are needed, and perhaps earlier ones.
+pub(super) fn first_needed(logs: &[NamedFile], since: Option<HistoryPoint>) -> Option<usize> {
+    let count = match since? {
+        HistoryPoint::Zxid(since) => logs.partition_point(|log| log.zxid <= since),
+        HistoryPoint::Time(since_ms) => {
+            // If a leader's clock went back, the log before that step may have later times.
+            let mut previous_ms = i64::MIN;
+            let starts = logs.iter().map_while(log_scan::first_transaction);
+            starts
+                .take_while(|&(_, ms)| (std::mem::replace(&mut previous_ms, ms)..since_ms).contains(&ms))
+                .count()
+        }
+    };
+    count.checked_sub(1)
+}
 
 /// Calls `visit` for each transaction of `input`, and reports gaps and damage. `path` is the name of `input`.
-/// With `after`, only later transactions are visited. Returns the first and last transaction that was read.
 pub(super) fn read(
     input: &ToolInput,
     path: &Path,
-    after: Option<Zxid>,
+    start: ReadStart,
     printer: &mut Printer,
     mut visit: impl FnMut(&mut Printer, DecodedRecord<'_>) -> Result<(), ToolError>,
-) -> Result<Option<LogSpan>, ToolError> {
-    let mut span = None;
-    let mut decode = |printer: &mut Printer, record: Record<'_>, path: &Path| {
+) -> Result<LogExtent, ToolError> {
+    let after = if let ReadStart::After(after) = start { Some(after) } else { None };
+    let mut decode = |printer: &mut Printer, extent: &mut LogExtent, record: Record<'_>, path: &Path| {
         let decoded = match Txn::decode_record(record.transaction) {
             Ok(decoded) => decoded,
             Err(error) => return printer.report(&undecodable(path, record, error)),
         };
-        let at = (decoded.0.zxid, decoded.0.time_ms);
-        span.get_or_insert(LogSpan { first: at, last: at }).last = at;
-        if Some(at.0) > after { visit(printer, decoded) } else { Ok(()) }
+        extent.add((decoded.0.zxid, decoded.0.time_ms));
+        if Some(record.zxid) > after { visit(printer, decoded) } else { Ok(()) }
     };
-    let (logs, base) = match input {
-        ToolInput::File(FileKind::Backup) => return read_backup(path, printer, decode).map(|()| span),
+    let (snapshots, logs, base) = match input {
+        ToolInput::File(FileKind::Backup) => return read_backup(path, printer, decode),
         // A single log file is not checked for a gap before its first record.
-        ToolInput::File(FileKind::Log) => (vec![log_scan::alone(path)], Zxid(i64::MAX)),
+        ToolInput::File(FileKind::Log) => (Vec::new(), vec![log_scan::alone(path)], Zxid(i64::MAX)),
         ToolInput::Directories(dirs) => {
             let (snapshots, logs) = place::snapshots_and_logs(dirs)?;
             let Some(oldest) = logs.first() else {
@@ -82,44 +127,76 @@ pub(super) fn read(
             };
             // A dataLogDir has no snapshots.
             let base = snapshots.last().map_or(oldest.zxid, |newest| newest.zxid);
-            (logs, base)
+            (snapshots, logs, base)
         }
         other => return Err(other.wrong_kind(path, "a log")),
     };
-    let logs = &logs[after.map_or(0, |after| first_log_after(&logs, after))..];
+    let mut extent = LogExtent::default();
+    let (first, options) = match start {
+        ReadStart::After(after) => (first_log_after(&logs, after), ScanOptions::after(after)),
+        ReadStart::Since(since) => match first_needed(&logs, since) {
+            // The skipped logs are no gap.
+            Some(first @ 1..) => (first, ScanOptions::thorough(base.max(logs[first].zxid))),
+            Some(0) | None => {
+                missing::before_logs(&snapshots, &logs).into_iter().for_each(|end| extent.skip(end));
+                (0, ScanOptions::thorough(base))
+            }
+        },
+    };
+    let logs = &logs[first..];
     printer.stage("reading", Some(place::total_bytes(logs)));
-    let options = after.map_or(ScanOptions::thorough(base), ScanOptions::after);
+    let mut follows_damage = false;
     log_scan::scan(logs, options, &printer.progress_callback(), |event| match event {
-        LogEvent::Record(record, path) => decode(printer, record, path),
-        LogEvent::Finding(finding) => printer.report(&finding),
+        LogEvent::Record(record, path) => {
+            let is_damaged = std::mem::take(&mut follows_damage);
+            // A jump alone proves no loss: an epoch may end anywhere, and Apache leaves some zxids unused.
+            if let Some(last) = extent.span.map(|span| span.last.0).or(after)
+                && record.zxid.0.saturating_sub(last.0) > 1
+            {
+                let is_lost = is_damaged
+                    || logs.iter().any(|log| log.zxid == record.zxid && log_scan::may_follow_hole(log, last));
+                if is_lost || missing::only_in_snapshot(&snapshots, last, record.zxid).is_some() {
+                    extent
+                        .skip((Zxid(record.zxid.0 - 1), TxnHeader::time_of(record.transaction).unwrap_or(0)));
+                }
+            }
+            decode(printer, &mut extent, record, path)
+        }
+        LogEvent::Finding(finding) => {
+            follows_damage |= finding.is_damage;
+            printer.report(&finding)
+        }
     })?;
-    Ok(span)
+    Ok(extent)
 }
 
 fn read_backup(
     path: &Path,
     printer: &mut Printer,
-    mut visit: impl FnMut(&mut Printer, Record<'_>, &Path) -> Result<(), ToolError>,
-) -> Result<(), ToolError> {
+    mut visit: impl FnMut(&mut Printer, &mut LogExtent, Record<'_>, &Path) -> Result<(), ToolError>,
+) -> Result<LogExtent, ToolError> {
     let mut reader = BackupReader::open(path)?;
     printer.stage("reading", Some(reader.length()));
-    let mut last = None;
+    let mut extent = LogExtent::default();
+    let extend = |end: Option<(Zxid, i64)>, idle_ms: i64| end.map(|(zxid, ms)| (zxid, ms.max(idle_ms)));
     while let Some(item) = reader.next_item()? {
         match item {
-            BackupItem::Transaction(record) => {
-                last = Some(record.zxid);
-                visit(printer, record, path)?;
-            }
-            BackupItem::Base { base, .. } => {
-                if let Some(last) = last.replace(base.zxid) {
+            BackupItem::Transaction(record) => visit(printer, &mut extent, record, path)?,
+            BackupItem::Base { base, previous_end_ms } => {
+                extent.end = extend(extent.end, previous_end_ms);
+                if let Some((last, _)) = extent.end {
                     printer.report(&gap(path, last, base.zxid))?;
+                }
+                if base.zxid > Zxid::ZERO {
+                    extent.skip((base.zxid, base.time_ms));
                 }
             }
             BackupItem::Description(_) | BackupItem::SnapshotPiece(_) => {}
         }
         printer.bar.set_position(reader.offset());
     }
-    Ok(())
+    extent.end = extend(extent.end, reader.complete_ms());
+    Ok(extent)
 }
 
 /// The warning for missing transactions in a backup, between `last` and the next snapshot.
@@ -302,10 +379,11 @@ pub(crate) fn repair(arguments: &LogRepairArguments) -> Result<ExitCode, ToolErr
         other => return Err(other.wrong_kind(path, "one log")),
     }
     let directory = std::fs::canonicalize(path).map_err(ToolError::at(path))?.with_file_name("");
+    let mut printer = Printer::new(arguments.format);
+    printer.stage("waiting for the server to stop", None);
     await_vacancy([&*directory]).map_err(|error| ToolError::Failed(error.to_string()))?;
     let lock = directory.join(LOCK_NAME).exists().then(|| DirectoryLock::take(&directory));
     let _lock = lock.transpose().map_err(|error| ToolError::Failed(error.to_string()))?;
-    let mut printer = Printer::new(arguments.format);
     printer.stage("reading", Some(place::file_bytes(path)));
     let survey = LogSurvey::of(path, &printer.progress_callback()).map_err(ToolError::at(path))?;
     let name = path.display();

@@ -5,6 +5,7 @@
 pub(crate) mod arguments;
 pub(crate) mod backup_span;
 pub(crate) mod cleanup;
+mod coverage;
 pub(crate) mod diff;
 pub(crate) mod history;
 pub(crate) mod log;
@@ -13,6 +14,7 @@ pub(crate) mod place;
 pub(crate) mod point;
 pub(crate) mod replay;
 pub(crate) mod snapshot;
+pub(crate) mod source_config;
 pub(crate) mod undo;
 pub(crate) mod verify;
 

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use std::{
     fmt::Display,
     fs::File,
-    io::{self, BufWriter, IsTerminal, Read, StdoutLock, Write},
+    io::{self, IsTerminal, Read, StdoutLock, Write},
     path::Path,
     process::ExitCode,
     sync::mpsc::{self, RecvTimeoutError, Sender},
@@ -29,12 +29,17 @@ use zkfast_storage::{
 /// The progress bar appears only after this delay.
 const BAR_DELAY: Duration = Duration::from_secs(1);
 
+/// Lines are written in pieces of about this size.
+const PENDING_BYTES_MAX: usize = 64 << 10;
+
 /// A JSON object whose fields depend on what a file contains. They keep their order.
 pub(super) type JsonFields = Map<String, Value>;
 
 /// The output of one command. It also counts findings, for the exit code.
 pub(crate) struct Printer {
-    out: BufWriter<StdoutLock<'static>>,
+    out: StdoutLock<'static>,
+    /// Whole lines that are not written yet. A part of a line would be erased with the progress bar.
+    pending: Vec<u8>,
     pub(super) is_json: bool,
     pub(crate) bar: ProgressBar,
     /// The thread that shows and animates the bar. Dropping the sender ends it.
@@ -58,22 +63,16 @@ impl Printer {
         };
         let timer =
             io::stderr().is_terminal().then(|| std::thread::Builder::new().spawn(show).ok()).flatten();
-        Self {
-            out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
+        let this = Self {
+            out: io::stdout().lock(),
+            pending: Vec::new(),
             is_json: format.is_json(),
             bar,
             timer: timer.map(|timer| (stop, timer)),
             has_damage: false,
             has_warnings: false,
-        }
-    }
-
-    /// For a tool that prints while it reads. If its output goes to a terminal, it shows no progress bar.
-    pub(super) fn streaming(format: FormatOption) -> Self {
-        let mut this = Self::new(format);
-        if io::stdout().is_terminal() {
-            this.end_bar();
-        }
+        };
+        this.stage("working", None);
         this
     }
 
@@ -115,7 +114,8 @@ impl Printer {
     }
 
     pub(super) fn line(&mut self, line: impl Display) -> Result<(), ToolError> {
-        writeln!(self.out, "{line}").map_err(ToolError::Output)
+        writeln!(self.pending, "{line}").map_err(ToolError::Output)?;
+        if self.pending.len() < PENDING_BYTES_MAX { Ok(()) } else { self.flush() }
     }
 
     pub(super) fn json(&mut self, json: &impl Serialize) -> Result<(), ToolError> {
@@ -130,7 +130,9 @@ impl Printer {
     }
 
     pub(super) fn flush(&mut self) -> Result<(), ToolError> {
-        self.out.flush().map_err(ToolError::Output)
+        let written = self.bar.suspend(|| self.out.write_all(&self.pending).and_then(|()| self.out.flush()));
+        self.pending.clear();
+        written.map_err(ToolError::Output)
     }
 
     /// A line on standard error.
@@ -168,6 +170,8 @@ impl Printer {
 impl Drop for Printer {
     fn drop(&mut self) {
         self.end_bar();
+        // The command is already failing, or has flushed.
+        let _ = self.flush();
     }
 }
 

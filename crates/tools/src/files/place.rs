@@ -1,10 +1,12 @@
 //! Resolves the path that a tool is given: to a server's data directories, or to one log, snapshot or backup.
 
-use crate::error::ToolError;
+use super::output::Printer;
+use crate::{error::ToolError, text::format::FormatOption};
 use std::{
     env,
     fs::{self, File},
-    io::{self, IsTerminal},
+    io::{self, IsTerminal, Read, Write},
+    os::fd::AsFd,
     path::{Path, PathBuf},
 };
 use zkfast_config::Config;
@@ -14,6 +16,8 @@ use zkfast_host::{
 };
 use zkfast_storage::{
     DataDirs,
+    backup_file::BackupReader,
+    compression::Compression,
     data_dirs::{NamedFile, log_zxid, snapshot_zxid},
     misnamed::FileKind,
     recovery,
@@ -23,6 +27,13 @@ use zkfast_wire::Zxid;
 /// A file of this size or more is not tried as a zoo.cfg.
 const CONFIG_BYTES_LIMIT: u64 = 1 << 20;
 
+/// The first bytes of a pipe show its kind, and hold the header of a backup.
+const HEAD_BYTES: u64 = 64;
+
+/// The same for compressed data, of which a whole block is needed.
+const COMPRESSED_HEAD_BYTES: u64 = 256 << 10;
+
+#[derive(Clone)]
 pub(crate) enum ToolInput {
     Directories(DataDirs),
     File(FileKind),
@@ -61,6 +72,10 @@ impl ToolInput {
         directories(data_dir.as_ref(), log_dir).map(Self::Directories)
     }
 
+    pub(super) fn is_directories(&self) -> bool {
+        matches!(self, Self::Directories(_))
+    }
+
     /// The clients in the input's own session log, if it has one, and in the `files` of other servers.
     pub(crate) fn clients(&self, files: &[PathBuf]) -> Result<KnownClients, ToolError> {
         let dirs = if let Self::Directories(dirs) = self { Some(dirs) } else { None };
@@ -87,23 +102,52 @@ pub(crate) fn temporary_file() -> Result<(File, PathBuf), ToolError> {
     Ok((tempfile::tempfile().map_err(ToolError::at(&label))?, label))
 }
 
-/// Returns `path`, unless it is `-`. Then standard input is replaced by a temporary copy of it, which can be read more than once.
+/// As [`file_or_piped`], for a command that restores a state.
 pub(crate) fn file_or_standard_input(path: &Path) -> Result<&Path, ToolError> {
+    file_or_piped(path, &[FileKind::Backup, FileKind::Snapshot], "a backup or a snapshot")
+}
+
+/// Returns `path`, unless it is `-`. Then standard input is replaced by a temporary copy of it, which can be
+/// read more than once. Its first bytes must show one of `kinds`, which `wanted` names.
+pub(crate) fn file_or_piped<'a>(
+    path: &'a Path,
+    kinds: &[FileKind],
+    wanted: &str,
+) -> Result<&'a Path, ToolError> {
     if path != Path::new("-") {
         return Ok(path);
     }
     if io::stdin().is_terminal() {
         return Err(ToolError::Usage("standard input is a terminal: redirect it, or name a file".to_owned()));
     }
-    let (mut file, label) = temporary_file()?;
+    let ((mut file, label), copy) = (temporary_file()?, Path::new("/dev/stdin"));
     let failed = |error: io::Error| {
         ToolError::Failed(format!("cannot copy standard input to {}: {error}", label.display()))
     };
-    if io::copy(&mut io::stdin(), &mut file).map_err(failed)? == 0 {
+    let pipe = File::from(io::stdin().as_fd().try_clone_to_owned().map_err(failed)?);
+    let mut head = Vec::new();
+    if (&pipe).take(HEAD_BYTES).read_to_end(&mut head).map_err(failed)? == 0 {
         return Err(ToolError::Failed("standard input is empty".to_owned()));
     }
-    rustix::stdio::dup2_stdin(&file).map_err(|error| failed(error.into()))?;
-    Ok(Path::new("/dev/stdin"))
+    if Compression::of_content(&head) != Compression::Plain {
+        (&pipe).take(COMPRESSED_HEAD_BYTES).read_to_end(&mut head).map_err(failed)?;
+    }
+    file.write_all(&head).and_then(|()| Ok(rustix::stdio::dup2_stdin(&file)?)).map_err(failed)?;
+    match FileKind::of(copy).map_err(failed)? {
+        None => {
+            let problem = "or its first bytes are damaged or missing";
+            return Err(ToolError::Failed(format!("standard input is not {wanted}; {problem}")));
+        }
+        Some(kind) if !kinds.contains(&kind) => {
+            return Err(ToolInput::File(kind).wrong_kind(Path::new("standard input"), wanted));
+        }
+        Some(FileKind::Backup) => drop(BackupReader::open(copy)?),
+        Some(FileKind::Log | FileKind::Snapshot) => {}
+    }
+    let printer = Printer::new(FormatOption::default());
+    printer.stage("reading standard input", None);
+    io::copy(&mut &pipe, &mut file).map_err(failed)?;
+    Ok(copy)
 }
 
 fn directories(data_dir: &Path, log_dir: &Path) -> Result<DataDirs, ToolError> {

@@ -1,72 +1,23 @@
-//! Replays the history of selected znodes without building a tree, for `history --diff` and `undo`. It reads
-//! one snapshot, and then the logs after it.
+//! Reads all of a source's history, for `history` and `undo`. To follow selected znodes, it gives one snapshot
+//! and the logs after it to `zkfast_host::history::past_node`.
 
 use super::{
-    log,
+    coverage::LogExtent,
+    log::{self, DecodedRecord, ReadStart},
     output::Printer,
     place::{self, ToolInput},
+    point::HistoryPoint,
 };
 use crate::error::ToolError;
-use std::{collections::HashMap, io::Read, path::Path, rc::Rc, sync::Arc};
-use zkfast_client::{CreateMode, path};
-use zkfast_host::history::logged_change::{LoggedChange, persistent_mode};
-use zkfast_storage::{
-    backup_file::BackupReader,
-    misnamed::FileKind,
-    snapshot::InvalidSnapshot,
-    snapshot_scan::{self, SnapshotEntry, StoredNode},
+use std::{io::Read, path::Path};
+pub(crate) use zkfast_host::history::past_node::{FollowedNodes, PastNode, PastState, restorable_mode};
+use zkfast_host::history::{
+    logged_change::LoggedChange,
+    missing::{self, MissingPeriod},
+    past_node::NodeFollower,
 };
-use zkfast_tree::owned::Owner;
-use zkfast_wire::{Acl, StatPersisted, Txn, Zxid};
-
-/// A znode at one point of the history. Of `stat`, only the versions, `czxid` and `mzxid` are maintained.
-#[derive(Clone)]
-pub(crate) struct PastNode {
-    pub(crate) data: Option<Rc<[u8]>>,
-    pub(crate) acl: Arc<[Acl<'static>]>,
-    /// `None` for an ephemeral node.
-    pub(crate) mode: Option<CreateMode>,
-    pub(crate) stat: StatPersisted,
-}
-
-/// `None` while the znode does not exist.
-pub(crate) type PastState = Option<Rc<PastNode>>;
-
-/// The followed znodes by path, each with its current state and the caller's notes.
-pub(crate) type FollowedNodes<T> = HashMap<String, (PastState, T)>;
-
-/// The mode with which a znode of this `ephemeralOwner` is created again. `None` for an ephemeral node.
-pub(crate) fn restorable_mode(owner: Owner) -> Option<CreateMode> {
-    match owner {
-        Owner::Nobody => Some(CreateMode::Persistent),
-        Owner::Container => Some(CreateMode::Container),
-        Owner::Ttl(ttl_ms) => Some(CreateMode::Ttl(ttl_ms)),
-        Owner::Session(_) => None,
-    }
-}
-
-/// The state of a znode after `change`.
-fn state_after(change: &LoggedChange<'_>, old: Option<&PastNode>) -> PastState {
-    let owned = |acl: &[Acl<'_>]| acl.iter().cloned().map(Acl::into_owned).collect();
-    let mzxid = change.header.zxid;
-    Some(Rc::new(match change.part {
-        Txn::Create(create) => PastNode {
-            data: create.data.map(Rc::from),
-            acl: owned(&create.acl),
-            mode: persistent_mode(create.mode),
-            stat: StatPersisted { czxid: mzxid, mzxid, ..StatPersisted::default() },
-        },
-        Txn::SetData(set) | Txn::Reconfig(set) => {
-            let stat = StatPersisted { mzxid, version: set.version, ..old?.stat };
-            PastNode { data: set.data.map(Rc::from), stat, ..old?.clone() }
-        }
-        Txn::SetAcl { acl, version, .. } => {
-            let stat = StatPersisted { aversion: *version, ..old?.stat };
-            PastNode { acl: owned(acl), stat, ..old?.clone() }
-        }
-        _ => return None,
-    }))
-}
+use zkfast_storage::{backup_file::BackupReader, misnamed::FileKind, snapshot::InvalidSnapshot};
+use zkfast_wire::Zxid;
 
 /// A part of a server's history that has no gap. A member begins a new part when it receives a leader's
 /// snapshot, and sets the files of the previous part aside.
@@ -79,13 +30,13 @@ pub(super) struct HistoryPart<'a> {
 
 impl<'a> HistoryPart<'a> {
     /// The parts that have logs, oldest first.
-    pub(super) fn all(source: &'a Path, input: ToolInput) -> Result<Vec<Self>, ToolError> {
+    pub(super) fn all(source: &'a Path, input: &ToolInput) -> Result<Vec<Self>, ToolError> {
         let ToolInput::Directories(dirs) = input else {
             let oldest = matches!(input, ToolInput::File(FileKind::Backup)).then_some(Zxid::ZERO);
-            return Ok(vec![Self { source, input, oldest }]);
+            return Ok(vec![Self { source, input: input.clone(), oldest }]);
         };
         let mut parts = Vec::new();
-        for part in dirs.superseded().into_iter().map(|(_, folders)| folders).chain([dirs]) {
+        for part in dirs.superseded().into_iter().map(|(_, folders)| folders).chain([dirs.clone()]) {
             if part.logs.exists() && !place::snapshots_and_logs(&part)?.1.is_empty() {
                 let oldest = place::snapshots_and_logs(&part)?.0.first().map(|oldest| oldest.zxid);
                 parts.push(Self { source, input: ToolInput::Directories(part), oldest });
@@ -104,15 +55,7 @@ impl<'a> HistoryPart<'a> {
     ) -> Result<Zxid, ToolError> {
         let mut scan = |plain: &mut dyn Read| {
             nodes.values_mut().for_each(|(state, _)| *state = None);
-            snapshot_scan::scan::<InvalidSnapshot>(plain, |entry| {
-                if let SnapshotEntry::Node(StoredNode { path, data, acl, stat }) = entry
-                    && let Some((state, _)) = nodes.get_mut(path)
-                {
-                    let mode = restorable_mode(Owner::decode(stat.ephemeral_owner, true));
-                    *state = Some(Rc::new(PastNode { data: data.map(Rc::from), acl, mode, stat }));
-                }
-                Ok(())
-            })
+            nodes.load(plain)
         };
         if let ToolInput::Directories(dirs) = &self.input {
             for file in place::snapshots_and_logs(dirs)?.0.iter().rev().filter(|file| file.zxid < first) {
@@ -140,30 +83,60 @@ impl<'a> HistoryPart<'a> {
         )))
     }
 
-    /// Applies the transactions after `base` to `nodes`, and visits each change with the old and the new state. Returns the last zxid.
+    /// Applies the transactions after `base` to `nodes`, and visits each change with the old and the new
+    /// state. Returns the last zxid, and the missing periods after `base`.
     pub(super) fn follow<T>(
         &self,
         nodes: &mut FollowedNodes<T>,
         base: Zxid,
         printer: &mut Printer,
         mut visit: impl FnMut(&LoggedChange<'_>, [&PastState; 2], &mut T),
-    ) -> Result<Zxid, ToolError> {
-        let span = log::read(&self.input, self.source, Some(base), printer, |_, (header, txn, _)| {
-            for change in LoggedChange::all(&header, &txn) {
-                if let Txn::Create(create) = change.part
-                    && let Some((Some(parent), _)) =
-                        path::split(change.path).and_then(|(parent, _)| nodes.get_mut(parent))
-                {
-                    Rc::make_mut(parent).stat.cversion = parent.stat.cversion.max(create.parent_cversion);
-                }
-                if let Some((state, notes)) = nodes.get_mut(change.path) {
-                    let new = state_after(&change, state.as_deref());
-                    visit(&change, [state, &new], notes);
-                    *state = new;
-                }
-            }
+    ) -> Result<(Zxid, Vec<MissingPeriod>), ToolError> {
+        let start = ReadStart::After(base);
+        let mut extent = log::read(&self.input, self.source, start, printer, |_, (header, txn, _)| {
+            nodes.apply(&header, &txn, |nodes, change, states| {
+                nodes.get_mut(change.path).into_iter().for_each(|(_, notes)| visit(change, states, notes));
+            });
             Ok(())
         })?;
-        Ok(span.map_or(base, |span| span.last.0))
+        extent.missing.retain(|period| period.through.is_none_or(|(through, _)| through > base));
+        Ok((extent.span.map_or(base, |span| span.last.0), extent.missing))
     }
+}
+
+/// Reads `parts`, which are all of `input`, without the logs that end before `since`. `visit` receives the
+/// index of the part too. Returns the extent of the whole, and that of each part.
+pub(super) fn read_parts(
+    input: &ToolInput,
+    parts: &[HistoryPart<'_>],
+    since: Option<HistoryPoint>,
+    printer: &mut Printer,
+    mut visit: impl FnMut(usize, DecodedRecord<'_>),
+) -> Result<(LogExtent, Vec<LogExtent>), ToolError> {
+    // List the snapshots first: a running server may write a newer one while the logs are read.
+    let snapshots = match input {
+        ToolInput::Directories(dirs) => place::snapshots_and_logs(dirs)?.0,
+        ToolInput::File(_) => Vec::new(),
+    };
+    let begins_earlier = |part: &HistoryPart<'_>| match &part.input {
+        ToolInput::Directories(dirs) => {
+            dirs.logs().is_ok_and(|logs| log::first_needed(&logs, since).is_some())
+        }
+        ToolInput::File(_) => false,
+    };
+    let first = parts.iter().rposition(begins_earlier).unwrap_or(0);
+    let (mut whole, mut each) = (LogExtent::default(), Vec::new());
+    each.resize_with(first, LogExtent::default);
+    for (index, part) in parts.iter().enumerate().skip(first) {
+        let extent = log::read(&part.input, part.source, ReadStart::Since(since), printer, |_, decoded| {
+            visit(index, decoded);
+            Ok(())
+        })?;
+        whole.append(&extent);
+        each.push(extent);
+    }
+    // The server may have logged nothing since it received a snapshot, or since it was restored.
+    let logged = whole.end.map_or(Zxid::ZERO, |(zxid, _)| zxid);
+    missing::only_in_snapshot(&snapshots, logged, Zxid(i64::MAX)).into_iter().for_each(|end| whole.skip(end));
+    Ok((whole, each))
 }

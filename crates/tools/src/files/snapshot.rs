@@ -128,7 +128,7 @@ struct SessionJson {
 }
 
 pub(crate) fn dump(arguments: &SnapshotDumpArguments) -> Result<ExitCode, ToolError> {
-    let mut printer = Printer::streaming(arguments.format);
+    let mut printer = Printer::new(arguments.format);
     let path = locate(&arguments.snapshot, &printer)?;
     scan(&path, &mut printer, |printer, entry| match entry {
         SnapshotEntry::Session { .. } if arguments.subtree.path != "/" => Ok(()),
@@ -241,6 +241,10 @@ fn compare(arguments: &SnapshotDiffArguments) -> Result<ExitCode, ToolError> {
         let parts = [
             ("data", old.data != new.data),
             ("acl", old.acl != new.acl),
+            ("version", (old.stat.version, old.stat.aversion) != (new.stat.version, new.stat.aversion)),
+            // A higher counter repeats no sequence number, and a copy may have one. That of the root also
+            // depends on the server's own znodes.
+            ("lower counter", new.stat.cversion.max(0) < old.stat.cversion && path != "/"),
             ("stat", arguments.stat && old.stat != new.stat),
         ];
         let parts: Vec<&str> =

@@ -8,17 +8,17 @@
 
 use super::{
     arguments::RangeOptions,
-    log,
+    coverage::{LogQuery, next},
+    log::{self, ReadStart},
     output::Printer,
     place::ToolInput,
     point::HistoryPoint,
-    replay::{FollowedNodes, HistoryPart, PastNode, PastState},
+    replay::{self, FollowedNodes, HistoryPart, PastNode, PastState},
 };
 use crate::{error::ToolError, text::format::FormatOption};
 use std::{
     collections::{BTreeMap, BTreeSet},
     iter,
-    ops::RangeInclusive,
     path::Path,
     rc::Rc,
     thread,
@@ -27,7 +27,7 @@ use std::{
 use zkfast_client::path;
 use zkfast_config::available_memory;
 use zkfast_host::{
-    history::{logged_change::LoggedChange, selection::Accident, span::LogSpan},
+    history::{logged_change::LoggedChange, missing::MissingPeriod, selection::Accident, span::LogSpan},
     text::escaped,
 };
 use zkfast_tree::acl::allowed;
@@ -224,36 +224,51 @@ fn not_found(accident: &Accident<'_>, source: &Path) -> ToolError {
     failed(source, &format!("has no such change to {}; see 'zkfast history'", escaped(accident.root)))
 }
 
-/// The zxids from the accident's first change in `range` to its last.
-pub(crate) fn zxids_within(
-    accident: &Accident<'_>,
+/// The refusal of a selection that reaches into `period`. `oldest` is the source's oldest snapshot.
+fn uncovered(source: &Path, period: &MissingPeriod, oldest: Option<Zxid>) -> ToolError {
+    let advice = |which, option| format!("\nTo reverse only the {which} changes, add: {option}");
+    let earlier = period.after.map(|(last, _)| advice("earlier", format!("--until {last}")));
+    let first = period.through.map(|(zxid, _)| next(zxid.max(oldest.unwrap_or(zxid))));
+    let later = first.map(|first| advice("later", format!("--since {first}")));
+    ToolError::Failed(format!(
+        "{} lacks {period}, and the selected changes may be among them. Use the files of another member, or \
+         a backup of that period.{}\nNothing was changed.",
+        source.display(),
+        String::from_iter(earlier.into_iter().chain(later))
+    ))
+}
+
+/// Limits the accident to the zxids from its first change in `range` to its last. Fails unless the source has
+/// all of that range.
+pub(crate) fn limit_to_range(
+    accident: &mut Accident<'_>,
     range: &RangeOptions,
     source: &Path,
     log_dir: Option<&Path>,
-) -> Result<RangeInclusive<Zxid>, ToolError> {
+) -> Result<(), ToolError> {
     let printer = &mut Printer::new(FormatOption::default());
     let is_own = |change: &LoggedChange<'_>| accident.includes(change) || accident.deletes_ancestor(change);
     let (mut first, mut last) = (None, Zxid::ZERO);
-    let (mut crossings, mut oldest) = (range.crossings(), None);
-    for part in HistoryPart::all(source, ToolInput::of(source, log_dir)?)? {
-        log::read(&part.input, source, None, printer, |_, (header, txn, _)| {
-            oldest.get_or_insert(header.zxid);
-            crossings.iter_mut().for_each(|crossings| crossings.add(header.zxid, header.time_ms));
-            if range.includes(&header) && LoggedChange::all(&header, &txn).iter().any(is_own) {
-                first.get_or_insert(header.zxid);
-                last = header.zxid;
-            }
-            Ok(())
-        })?;
-    }
+    let (mut crossings, mut query) = (range.crossings(), LogQuery::new(range, &accident.sessions));
+    let input = ToolInput::of(source, log_dir)?;
+    let parts = HistoryPart::all(source, &input)?;
+    // Only all logs show whether the times cross a point twice.
+    let since = range.since.filter(|_| crossings.is_empty());
+    let (extent, _) = replay::read_parts(&input, &parts, since, printer, |_, (header, txn, _)| {
+        query.add(&header, &txn);
+        crossings.iter_mut().for_each(|crossings| crossings.add(header.zxid, header.time_ms));
+        if range.includes(&header) && LoggedChange::all(&header, &txn).iter().any(is_own) {
+            first.get_or_insert(header.zxid);
+            last = header.zxid;
+        }
+    })?;
     crossings.iter().try_for_each(|crossings| crossings.require_unambiguous(source))?;
-    if let (Some(HistoryPoint::Zxid(since)), Some(oldest)) = (range.since, oldest)
-        && since < oldest
-    {
-        let name = source.display();
-        printer.note(format_args!("warning: {name} begins with {oldest}. Earlier changes are not reversed"));
+    if let Some(period) = query.missing(&extent, input.is_directories()).first() {
+        return Err(uncovered(source, period, parts.iter().find_map(|part| part.oldest)));
     }
-    Ok(first.ok_or_else(|| not_found(accident, source))?..=last)
+    accident.zxids = first.ok_or_else(|| not_found(accident, source))?..=last;
+    accident.is_open_ended = query.needs(&MissingPeriod { after: extent.end, through: None });
+    Ok(())
 }
 
 /// Finds the accident's znodes and authors.
@@ -269,7 +284,8 @@ fn survey(
     missing.push(*accident.zxids.end());
     let mut inverse = AccidentInverse::default();
     let free_bytes = available_memory().unwrap_or(u64::MAX);
-    log::read(&part.input, part.source, Some(Zxid(first.0 - 1)), printer, |_, (header, txn, _)| {
+    let start = ReadStart::After(Zxid(first.0 - 1));
+    let extent = log::read(&part.input, part.source, start, printer, |_, (header, txn, _)| {
         missing.retain(|zxid| *zxid != header.zxid);
         if accident.sessions.is_empty() {
             accident.sessions.push(header.session..=header.session);
@@ -287,6 +303,14 @@ fn survey(
         }
         Ok(())
     })?;
+    let range = RangeOptions {
+        since: Some(HistoryPoint::Zxid(first)),
+        until: Some(HistoryPoint::Zxid(*accident.zxids.end())),
+    };
+    let query = LogQuery::new(&range, &[]);
+    if let Some(period) = extent.missing.iter().find(|period| query.needs(period)) {
+        return Err(failed(part.source, &format!("lacks {period}; use another member's files")));
+    }
     match missing.first() {
         Some(zxid) => Err(failed(part.source, &format!("does not have transaction {zxid}"))),
         None if inverse.nodes.is_empty() => Err(not_found(accident, part.source)),
@@ -319,17 +343,20 @@ fn trace(
         node.add_accident_change(states);
     };
     let base = part.load(nodes, first, printer)?;
-    let mut end = part.follow(nodes, base, printer, &mut visit)?;
+    let (mut end, missing) = part.follow(nodes, base, printer, &mut visit)?;
+    // The states before the accident would be too old.
+    let lacks_earlier =
+        missing.iter().filter_map(|period| period.through).any(|(through, _)| through < first);
     let may_grow = later.is_empty() && matches!(part.input, ToolInput::Directories(_));
     let began = Instant::now();
     while may_grow && end < live_zxid && !printer.has_damage && began.elapsed() < LOG_WAIT {
         thread::sleep(LOG_POLL_INTERVAL);
-        end = part.follow(nodes, end, printer, &mut visit)?;
+        end = part.follow(nodes, end, printer, &mut visit)?.0;
     }
     for part in later {
         part.follow(nodes, part.oldest.unwrap_or(end), printer, &mut visit)?;
     }
-    if has_gap || printer.has_damage {
+    if has_gap || lacks_earlier || printer.has_damage {
         let problem = format!("has damaged or missing transactions after {base}; use another member's files");
         return Err(failed(part.source, &problem));
     }
@@ -346,13 +373,21 @@ pub(crate) fn invert(
 ) -> Result<AccidentInverse, ToolError> {
     let (first, name) = (*accident.zxids.start(), source.display());
     let printer = &mut Printer::new(FormatOption::default());
-    let parts = HistoryPart::all(source, ToolInput::of(source, log_dir)?)?;
+    let parts = HistoryPart::all(source, &ToolInput::of(source, log_dir)?)?;
     let index = parts.iter().rposition(|part| part.oldest.is_some_and(|oldest| oldest < first));
     let index =
         index.ok_or_else(|| failed(source, &format!("has no snapshot and logs from before {first}")))?;
     let mut inverse = survey(&mut accident, &parts[index], printer)?;
     printer.note(format_args!("reading the history of {} nodes in {name}", inverse.nodes.len()));
     let end = trace(&accident, &mut inverse.nodes, &parts[index], &parts[index + 1..], live_zxid, printer)?;
+    // The start of an epoch is no transaction.
+    if accident.is_open_ended && index + 1 == parts.len() && end < live_zxid && live_zxid.counter() > 0 {
+        return Err(ToolError::Failed(format!(
+            "{name} ends with {end}, and the server has reached {live_zxid}, so later changes of the selected \
+             sessions would stay. Use a running member's files.\nTo reverse only the changes that this \
+             source has, add: --until {end}\nNothing was changed."
+        )));
+    }
     if end < live_zxid {
         printer.note(format_args!(
             "warning: {name} lacks transactions after {end}. A node that they created and deleted again \

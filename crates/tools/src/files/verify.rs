@@ -67,7 +67,8 @@ struct FindingJson<'a> {
 }
 
 pub(crate) fn run(arguments: &VerifyArguments) -> Result<ExitCode, ToolError> {
-    let path = place::file_or_standard_input(&arguments.source)?;
+    let kinds = [FileKind::Log, FileKind::Snapshot, FileKind::Backup];
+    let path = place::file_or_piped(&arguments.source, &kinds, "a log, a snapshot or a backup")?;
     let input = ToolInput::of(path, arguments.data_log_dir.as_deref())?;
     let printer = Printer::new(arguments.format);
     let mut verifier =

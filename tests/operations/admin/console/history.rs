@@ -115,6 +115,8 @@ fn pages_are_bounded_and_list_each_change_once() {
     assert!(pages.iter().flat_map(changes).map(|mut change| change["data"].take()).eq(expected));
     assert_eq!(pages[0]["searched_from"]["zxid"], pages[0]["changes"][1]["zxid"]);
 
+    assert!(pages.iter().all(|page| page["gap"].is_null()), "{pages:?}");
+
     let oldest = &DataDirs::new(&home.path().join("data"), None).logs().expect("logs")[0].path;
     fs::write(oldest, "not a log").expect("a file");
     let last = history_pages(address, "/").pop().expect("a page");
@@ -122,6 +124,7 @@ fn pages_are_bounded_and_list_each_change_once() {
     fs::remove_file(oldest).expect("a purge");
     let last = history_pages(address, "/").pop().expect("a page");
     assert_eq!(last["base"]["data"], STANDARD.encode(value(59)), "a snapshot has the value before the logs");
+    assert!(last["gap"].as_str().is_some_and(|gap| gap.contains("lack the transactions through")), "{last}");
     for query in ["path=bare", "path=/&through=7", "path=/&through=0x-1"] {
         assert_eq!(
             get_json(address, &format!("/console/history?{query}"), &http::local_login(address)).0,
@@ -140,6 +143,8 @@ fn member_that_received_a_snapshot_reports_the_gap() {
     cluster.stop(follower);
     cluster.server(leader).client(10_000).set("/a", b"missed", -1).expect("a write");
     cluster.join(follower);
+    let before_any_log = history_pages(cluster.server(follower).admin_address(), "/a");
+    assert!(before_any_log[0]["gap"].is_string(), "{before_any_log:?}");
     cluster.server(follower).client(10_000).set("/a", b"last", -1).expect("a write");
     let pages = || history_pages(cluster.server(follower).admin_address(), "/a");
     await_that("the log has the write", || pages()[0]["changes"][0]["data"] == STANDARD.encode("last"));
@@ -152,6 +157,24 @@ fn member_that_received_a_snapshot_reports_the_gap() {
         super::tree(cluster.server(follower).admin_address(), "path=/a", "")["data"],
         pages[0]["base"]["data"]
     );
+}
+
+/// Danger: a lost log between two others passes for a period without changes.
+#[test]
+fn lost_log_ends_a_page_with_its_period() {
+    let home = support::directory();
+    for value in ["first", "lost", "last"] {
+        let (server, _) = start(home.path(), &[]);
+        server.client(10_000).set("/", value.as_bytes(), -1).expect("a write");
+        server.stop();
+    }
+    let (_server, address) = start(home.path(), &[]);
+    let logs = DataDirs::new(&home.path().join("data"), None).logs().expect("logs");
+    fs::remove_file(&logs[1].path).expect("a log");
+    let pages = history_pages(address, "/");
+    let period = format!("lack the transactions after {}", zkfast_wire::Zxid(logs[1].zxid.0 - 1));
+    assert!(pages[0]["gap"].as_str().is_some_and(|gap| gap.contains(&period)), "{pages:?}");
+    assert_eq!(pages[1]["changes"][0]["data"], STANDARD.encode("first"));
 }
 
 /// Danger: the command for a long recursive delete restores only its end.

@@ -15,6 +15,8 @@ pub(super) const ZKFAST_FUNCTION: &str = "zkfast() { \"$0\" \"$@\"; }";
 #[derive(Default)]
 pub(super) struct PastLog {
     records: Vec<u8>,
+    /// The zxid of the first of `records`.
+    first: Option<i64>,
     /// The last zxid.
     pub(super) last: i64,
     /// The leader's clock.
@@ -22,8 +24,9 @@ pub(super) struct PastLog {
 }
 
 impl PastLog {
-    fn push(&mut self, kind: OpCode, txn: &Txn<'_>) {
+    pub(super) fn push(&mut self, kind: OpCode, txn: &Txn<'_>) {
         self.last += 1;
+        self.first.get_or_insert(self.last);
         let header =
             TxnHeader { session: SessionId(1), cxid: 1, zxid: Zxid(self.last), time_ms: self.time_ms, kind };
         let mut transaction = Vec::new();
@@ -52,10 +55,16 @@ impl PastLog {
     }
 
     /// The server needs `snapshot.trust.empty=true`.
-    pub(super) fn write(self, home: &Path) {
+    pub(super) fn write(mut self, home: &Path) {
+        self.roll(home);
+    }
+
+    /// Writes the transactions since the last call as one log.
+    pub(super) fn roll(&mut self, home: &Path) {
         let directory = home.join("data/version-2");
         fs::create_dir_all(&directory).expect("a directory");
-        fs::write(directory.join("log.1"), [&LOG_HEADER[..], &self.records].concat()).expect("a log");
+        let log = directory.join(format!("log.{:x}", self.first.take().unwrap_or(1)));
+        fs::write(log, [&LOG_HEADER[..], &std::mem::take(&mut self.records)].concat()).expect("a log");
     }
 
     pub(super) fn start(self) -> Bench {

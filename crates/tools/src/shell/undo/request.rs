@@ -53,9 +53,10 @@ impl<'a> UndoRequest<'a> {
             sessions: arguments.selection.by.clone(),
             kind: arguments.selection.only.as_deref(),
             only_deletes: false,
+            is_open_ended: false,
         };
         if arguments.zxid.is_none() {
-            accident.zxids = undo::zxids_within(&accident, &arguments.range, source, log_dir)?;
+            undo::limit_to_range(&mut accident, &arguments.range, source, log_dir)?;
         }
         let mode = match (arguments.dry_run, io::stdin().is_terminal() && !arguments.yes) {
             (true, _) => UndoMode::Preview,
@@ -100,6 +101,7 @@ impl<'a> UndoRequest<'a> {
             sessions: sessions.collect::<Result<_, _>>().map_err(CommandError::Invalid)?,
             kind,
             only_deletes: invocation.has("missing"),
+            is_open_ended: false,
         };
         let named = invocation.values("overwrite").map(|named| path::under(chroot, named));
         let is_preview = invocation.has("n");

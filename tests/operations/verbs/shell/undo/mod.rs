@@ -2,12 +2,15 @@
 
 mod advice;
 mod beside_application;
+mod cost;
+mod coverage;
 mod exposure;
 mod listing;
 mod plans;
 mod relay;
 mod reversal;
 mod rounds;
+mod source_server;
 
 use super::{
     Bench,
