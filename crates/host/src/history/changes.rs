@@ -20,6 +20,7 @@ use super::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     mem,
     ops::RangeInclusive,
 };
@@ -145,6 +146,16 @@ impl ChangeGroup {
     }
 }
 
+/// Stands for a path, because each session remembers thousands. A collision only splits a group in two.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct PathHash(u64);
+
+impl PathHash {
+    fn of(path: &str) -> Self {
+        Self(BuildHasherDefault::<DefaultHasher>::new().hash_one(path))
+    }
+}
+
 /// The open runs of one session and kind, by parent.
 #[derive(Default)]
 struct OpenRuns {
@@ -152,15 +163,15 @@ struct OpenRuns {
     last_ms: i64,
     /// The listed subtree's znodes that have changed, to detect a second change. The flag marks those that
     /// are remembered until the group ends.
-    changed: BTreeMap<String, bool>,
+    changed: BTreeMap<PathHash, bool>,
 }
 
 impl OpenRuns {
-    fn remember(&mut self, path: String, root: &str) {
+    fn remember(&mut self, path: PathHash, is_root: bool) {
         if self.changed.len() >= 2 * REMEMBERED_MAX {
             self.changed.retain(|_, is_kept| *is_kept);
         }
-        let is_kept = self.changed.len() < REMEMBERED_MAX || path == root;
+        let is_kept = self.changed.len() < REMEMBERED_MAX || is_root;
         self.changed.insert(path, is_kept);
     }
 
@@ -301,9 +312,9 @@ impl ChangeList {
 
     /// Ends the group that already has a change of this znode, and a recursive delete that has paused.
     fn end_if_repeated(&mut self, change: &LoggedChange<'_>) {
-        let session = change.header.session;
+        let (session, path) = (change.header.session, PathHash::of(change.path));
         let has_changed = |list: &Self, kind| {
-            list.open.get(&(session, kind)).is_some_and(|open| open.changed.contains_key(change.path))
+            list.open.get(&(session, kind)).is_some_and(|open| open.changed.contains_key(&path))
         };
         let deletes = self.open.get(&(session, DELETE));
         let has_paused = deletes
@@ -366,7 +377,7 @@ impl ChangeList {
             open.runs.remove(path).iter().for_each(|run| change.absorb(&run.sum));
         }
         if is_listed {
-            open.remember(path.to_owned(), &self.root);
+            open.remember(PathHash::of(path), path == self.root);
         }
         open.add(parent.to_owned(), ChangeGroup::of(change), &self.root);
     }
@@ -385,7 +396,8 @@ impl ChangeList {
         } else {
             let earlier = self.open.entry((session, EARLIER_DELETES)).or_default();
             deletes.runs.into_iter().for_each(|(parent, run)| earlier.add(parent, run, &self.root));
-            deletes.changed.into_keys().for_each(|path| earlier.remember(path, &self.root));
+            let root = PathHash::of(&self.root);
+            deletes.changed.into_keys().for_each(|path| earlier.remember(path, path == root));
         }
     }
 
