@@ -2,10 +2,6 @@
 //!
 //! The order of precedence is: an option, its variable, `--client-configuration`, and `CLIENT_JVMFLAGS`.
 
-use crate::{
-    error::ToolError,
-    files::{place::ToolInput, source_config::SourceConfig},
-};
 use clap::Args;
 use rustls::ClientConfig;
 use std::{
@@ -23,7 +19,7 @@ use zkfast_config::{
 use zkfast_host::{
     installation::scripts::{self, Installation, Script},
     launch::kerberos,
-    text::{absolute_word, shell_word},
+    text::absolute_word,
 };
 use zkfast_sasl::{Audience, Initiator};
 
@@ -93,39 +89,6 @@ fn path_option(option: &Option<PathBuf>, name: &str) -> Option<PathBuf> {
 
 fn joined(values: &[String]) -> Option<String> {
     (!values.is_empty()).then(|| values.join(","))
-}
-
-/// The server of a command that writes the data of `source` and has no `--server`. `None` leaves the choice to
-/// `ZKFAST_SERVER` and the default.
-///
-/// A `zoo.cfg` comes between those two, if the command `may_switch` to its server. Otherwise they must name
-/// the file's server or its ensemble: a leftover variable would send one ensemble's data to another.
-pub(crate) fn server_for_source(
-    source: &Path,
-    log_dir: Option<&Path>,
-    may_switch: bool,
-) -> Result<Option<String>, ToolError> {
-    if !source.is_file() || matches!(ToolInput::of(source, log_dir)?, ToolInput::File(_)) {
-        return Ok(None);
-    }
-    let (config, implied) = (SourceConfig::read(source), ConnectionOptions::default());
-    let own = config.as_ref().and_then(SourceConfig::client_address);
-    let has_variable = implied.named_servers().is_some();
-    if may_switch && !has_variable && own.is_some() {
-        return Ok(own);
-    }
-    let servers = implied.servers()?.servers;
-    if config.is_some_and(|config| servers.iter().all(|server| config.describes(server))) {
-        return Ok(None);
-    }
-    let (text, file) = (implied.server_text(), source.display());
-    let advice = |server: &str| format!("\nTo write to {server}, add: --server {}", shell_word(server));
-    Err(ToolError::Usage(format!(
-        "{} {text}, which is not a server of {file}.{}{}\nNothing was changed.",
-        if has_variable { "ZKFAST_SERVER names" } else { "the default server is" },
-        own.as_deref().map(advice).unwrap_or_default(),
-        advice(&text)
-    )))
 }
 
 impl ConnectionOptions {

@@ -1,18 +1,56 @@
-//! The servers that a `zoo.cfg` describes, for the commands that read their data through that file.
+//! The servers that a `zoo.cfg` describes, and the choice of a server by the commands whose source it is.
 
+use super::place::ToolInput;
+use crate::{connection::ConnectionOptions, error::ToolError};
 use std::{
     net::{SocketAddr, UdpSocket},
     path::Path,
 };
 use zkfast_client::{AddressPreference, ServerAddress};
 use zkfast_config::{Config, ensemble::HostPort, zoo_cfg::is_wildcard};
-use zkfast_host::installation::{known_members, scripts};
+use zkfast_host::{
+    installation::{known_members, scripts},
+    text::shell_word,
+};
 
-pub(crate) struct SourceConfig(Config);
+/// The server of a command that writes the data of `source` and has no `--server`. `None` leaves the choice to
+/// `ZKFAST_SERVER` and the default.
+///
+/// A `zoo.cfg` comes between those two, if the command `may_switch` to its server. Otherwise they must name
+/// the file's server or its ensemble: a leftover variable would send one ensemble's data to another.
+pub(crate) fn server_for_source(
+    source: &Path,
+    log_dir: Option<&Path>,
+    may_switch: bool,
+) -> Result<Option<String>, ToolError> {
+    if !source.is_file() || matches!(ToolInput::of(source, log_dir)?, ToolInput::File(_)) {
+        return Ok(None);
+    }
+    let (config, implied) = (SourceConfig::read(source), ConnectionOptions::default());
+    let own = config.as_ref().and_then(SourceConfig::client_address);
+    let has_variable = implied.named_servers().is_some();
+    if may_switch && !has_variable && own.is_some() {
+        return Ok(own);
+    }
+    let servers = implied.servers()?.servers;
+    if config.is_some_and(|config| servers.iter().all(|server| config.describes(server))) {
+        return Ok(None);
+    }
+    let (text, file) = (implied.server_text(), source.display());
+    let advice = |server: &str| format!("\nTo write to {server}, add: --server {}", shell_word(server));
+    Err(ToolError::Usage(format!(
+        "{} {text}, which is not a server of {file}.{}{}\nNothing was changed.",
+        if has_variable { "ZKFAST_SERVER names" } else { "the default server is" },
+        own.as_deref().map(advice).unwrap_or_default(),
+        advice(&text)
+    )))
+}
+
+pub(super) struct SourceConfig(Config);
 
 impl SourceConfig {
     /// `None` if no server would start with this file.
-    pub(crate) fn read(file: &Path) -> Option<Self> {
+    pub(super) fn read(file: &Path) -> Option<Self> {
         Config::load(file, &scripts::server_flags(file), None).ok().map(Self)
     }
 
@@ -25,13 +63,13 @@ impl SourceConfig {
     }
 
     /// The address at which a command on this host reaches the file's own server.
-    pub(crate) fn client_address(&self) -> Option<String> {
+    pub(super) fn client_address(&self) -> Option<String> {
         let (host, port) = self.listeners().next()?;
         Some(HostPort { host: host.unwrap_or("localhost").to_owned(), port }.to_string())
     }
 
     /// Whether `server` is the file's own server, or another member of its ensemble, under any name.
-    pub(crate) fn describes(&self, server: &ServerAddress) -> bool {
+    fn describes(&self, server: &ServerAddress) -> bool {
         let resolve = |host: &str| AddressPreference::default().resolve(host, 0).unwrap_or_default();
         let addresses = resolve(&server.host);
         // Only an address of this host can be bound.

@@ -8,9 +8,8 @@ use super::{
     undo::{self, UndoOutcome, request::UndoRequest},
 };
 use crate::{
-    connection,
     error::ToolError,
-    files::{arguments::UndoArguments, place},
+    files::{arguments::UndoArguments, place, source_config::server_for_source},
 };
 use std::{path::Path, process::ExitCode};
 use zkfast_client::ConnectString;
@@ -25,7 +24,7 @@ pub(crate) fn run_undo(arguments: &UndoArguments, source: &Path) -> Result<ExitC
     // As in the shell, the last --server wins, so that it can be appended to a printed command.
     connection.server = Vec::from_iter(match connection.server.pop() {
         Some(typed) => Some(typed),
-        None => connection::server_for_source(source, arguments.source.data_log_dir.as_deref(), true)?,
+        None => server_for_source(source, arguments.source.data_log_dir.as_deref(), true)?,
     });
     let request = UndoRequest::of_arguments(arguments, source)?;
     // The paths are those in the server's files, as `history` prints them, so a chroot does not apply.
@@ -51,7 +50,7 @@ pub(super) fn connect_for_restore(
     log_dir: Option<&Path>,
 ) -> CommandResult {
     if !shell.is_server_typed
-        && let Some(text) = connection::server_for_source(source, log_dir, shell.runs_one_command)?
+        && let Some(text) = server_for_source(source, log_dir, shell.runs_one_command)?
     {
         let servers =
             text.parse::<ConnectString>().map_err(|error| CommandError::invalid(error.to_string()))?;

@@ -1,8 +1,8 @@
-//! The memory that `history` takes, and the bytes that it reads.
+//! The memory that `history` takes, the bytes that it reads, and the progress of a slow input.
 
-use crate::verbs::shell::past::PastLog;
+use crate::verbs::shell::{past::PastLog, terminal::Terminal};
 use std::{fs, path::Path, process::Command};
-use support::Ran;
+use support::{Ran, await_that};
 use zkfast_config::calendar::wall_ms;
 use zkfast_wire::{OpCode, Txn};
 
@@ -81,4 +81,23 @@ fn since_reads_the_log_before_a_clock_went_back() {
     twenty_logs(home.path(), |index| 20 * (10 - index % 10));
     let mut history = support::zkfast(&["history", "/app", "data", "--since", "15m"]);
     Ran::of(history.current_dir(home.path()), "").expect(0, &["delete /app/9 ", "delete /app/19 "]);
+}
+
+/// Danger: a command is silent for as long as a download feeds its pipe.
+#[test]
+#[ignore = "needs tmux"]
+fn slow_pipe_shows_progress_at_a_terminal() {
+    let (home, mut log) = (support::directory(), PastLog::default());
+    log.create("/a", None);
+    log.write(home.path());
+    let (terminal, log) = (Terminal(home.path().join("tmux")), home.path().join("data/version-2/log.1"));
+    let script = format!(
+        "(cat {}; read line) | {} verify -; echo ended $?; read line",
+        log.display(),
+        support::program()
+    );
+    terminal.tmux(&["new-session", "-d", "sh", "-c", &script]);
+    await_that("the progress", || terminal.tmux(&["capture-pane", "-p"]).contains("reading standard input"));
+    terminal.keys(&["Enter"]);
+    terminal.shows("ended 0");
 }
