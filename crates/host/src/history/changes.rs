@@ -184,7 +184,7 @@ impl OpenRuns {
 
     /// Moves the older half of the runs to their nearest few ancestors, because a busy session never pauses.
     /// Their group is one line anyway, and the delete of such an ancestor still absorbs them. A run stays
-    /// below each ancestor of `root` that it was below, so that the deletes of those absorb exactly their own.
+    /// below each ancestor of `root` that it was below, so their deletes absorb exactly their own runs.
     fn merge_older_runs(&mut self, root: &str) {
         let mut older = Vec::from_iter(mem::take(&mut self.runs));
         older.sort_by_key(|(_, run)| run.sum.last.0);

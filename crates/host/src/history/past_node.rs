@@ -85,7 +85,7 @@ pub trait NodeFollower {
         })
     }
 
-    /// Applies a transaction. `visit` receives each change of a followed znode, with the old and the new state.
+    /// Applies a transaction. `visit` receives each change of a followed znode, with its old and new state.
     fn apply(
         &mut self,
         header: &TxnHeader,

@@ -1,5 +1,5 @@
-//! Reads all of a source's history, for `history` and `undo`. To follow selected znodes, it gives one snapshot
-//! and the logs after it to `zkfast_host::history::past_node`.
+//! Reads all of a source's history, for `history` and `undo`. To follow selected znodes, it gives one
+//! snapshot and the logs after it to `zkfast_host::history::past_node`.
 
 use super::{
     coverage::LogExtent,

@@ -13,8 +13,8 @@ use zkfast_host::{
     text::shell_word,
 };
 
-/// The server of a command that writes the data of `source` and has no `--server`. `None` leaves the choice to
-/// `ZKFAST_SERVER` and the default.
+/// The server of a command that writes the data of `source` and has no `--server`. `None` leaves the choice
+/// to `ZKFAST_SERVER` and the default.
 ///
 /// A `zoo.cfg` comes between those two, if the command `may_switch` to its server. Otherwise they must name
 /// the file's server or its ensemble: a leftover variable would send one ensemble's data to another.
