@@ -21,6 +21,7 @@ mod manual;
 mod members;
 mod secure;
 mod shell;
+mod spinner;
 mod status;
 mod text;
 mod verbs;

@@ -17,7 +17,8 @@ use crate::{
     installation::search::{find_config, find_named_config, locate_config},
     launch::{daemon::Daemon, reload},
     manual, secure, shell,
-    status::{cluster_status, named_servers, probe, spinner::with_spinner},
+    spinner::with_spinner,
+    status::{cluster_status, named_servers, probe},
     text::json::compact,
 };
 use std::{net::ToSocketAddrs, os::unix::process::CommandExt, path::PathBuf, process::ExitCode};

@@ -17,7 +17,8 @@ use std::{process::ExitCode, time::Duration};
 
 use crate::{
     installation::config_text,
-    status::{cluster_status, spinner::with_spinner},
+    spinner::with_spinner,
+    status::cluster_status,
     text::table::{self, print},
 };
 use arguments::{Action, EnsembleArguments};

@@ -17,7 +17,7 @@ use super::{
     steps, survey,
     transport::{Failure, Transport},
 };
-use crate::{status::spinner::with_spinner, text::table::print};
+use crate::{spinner::with_spinner, text::table::print};
 use zkfast_storage::diverged::REASON as DIVERGED;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

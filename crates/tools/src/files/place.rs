@@ -1,7 +1,6 @@
 //! Resolves the path that a tool is given: to a server's data directories, or to one log, snapshot or backup.
 
-use super::output::Printer;
-use crate::{error::ToolError, text::format::FormatOption};
+use crate::{error::ToolError, spinner::spinner};
 use std::{
     env,
     fs::{self, File},
@@ -144,8 +143,7 @@ pub(crate) fn file_or_piped<'a>(
         Some(FileKind::Backup) => drop(BackupReader::open(copy)?),
         Some(FileKind::Log | FileKind::Snapshot) => {}
     }
-    let printer = Printer::new(FormatOption::default());
-    printer.stage("reading standard input", None);
+    let _spinner = spinner("reading standard input");
     io::copy(&mut &pipe, &mut file).map_err(failed)?;
     Ok(copy)
 }

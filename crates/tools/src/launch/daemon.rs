@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::supervisor;
-use crate::{files::EXIT_CODE_WARNINGS, status::spinner::with_spinner, text::table};
+use crate::{files::EXIT_CODE_WARNINGS, spinner::with_spinner, text::table};
 use zkfast_config::Environment;
 use zkfast_host::{
     check::DaemonFacts,

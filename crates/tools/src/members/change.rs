@@ -4,12 +4,12 @@
 use super::{
     arguments::{ChangeOptions, server_line},
     plan::{self, MemberRequest},
-    progress::spinner,
     session::{EnsembleSession, POLL_INTERVAL},
 };
 use crate::{
     error::ToolError,
     files::output::Printer,
+    spinner::spinner,
     status::cluster_status::indented_lines,
     text::{json::compact, table::print},
 };
@@ -110,7 +110,7 @@ fn carry_out(
     request: MemberRequest<'_>,
     options: &ChangeOptions,
 ) -> Result<(&'static str, Ensemble), ToolError> {
-    let progress = spinner("Checking the members");
+    let progress = spinner("checking the members");
     let (session, before) =
         EnsembleSession::open(&options.access, options.access.connection.admin_digest()?)?;
     let wanted = request.applied_to(&before).map_err(|reason| nothing_changed(&reason))?;

@@ -7,13 +7,13 @@ mod accept_loss;
 pub(crate) mod arguments;
 mod change;
 mod plan;
-mod progress;
 mod recover;
 mod session;
 
 use crate::{
     connection::ConnectionOptions,
     error::{self, ToolError},
+    spinner::spinner,
     status::cluster_status,
     text::table::print,
 };
@@ -37,7 +37,7 @@ pub(crate) fn run(command: &MembersCommand) -> Result<ExitCode, StartError> {
 }
 
 fn list(access: &ClientAccess, json: bool) -> Result<ExitCode, ToolError> {
-    let progress = progress::spinner("Checking the members");
+    let progress = spinner("checking the members");
     let (session, ensemble) = EnsembleSession::open(access, access.connection.admin_digest()?)?;
     let (cluster, obstacles) = session.survey(&ensemble);
     drop(progress);

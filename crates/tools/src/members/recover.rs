@@ -10,14 +10,12 @@
 //!    overrides the configuration files, so the recovery is effective from here on.
 //! 4. Write the new membership to the configuration files.
 
-use super::{
-    arguments::{LocalMember, RecoverArguments},
-    progress::spinner,
-};
+use super::arguments::{LocalMember, RecoverArguments};
 use crate::{
     connection::ConnectionOptions,
     files::lenient_tree_config,
     installation::{config_text::ConfigText, search},
+    spinner::spinner,
     status::cluster_status,
     text::table::print,
 };
@@ -77,7 +75,7 @@ pub(super) fn load_zoo_cfg(arguments: &LocalMember) -> Result<(PathBuf, Config),
 
 /// Recovers the tree of a stopped server.
 pub(super) fn load_data(cfg: &Config, dirs: &DataDirs) -> Result<Recovered, StartError> {
-    let _progress = spinner("Loading the data");
+    let _progress = spinner("loading the data");
     let tree = TreeConfig {
         extended_types: cfg.tree.extended_types,
         has_digests: cfg.storage.digest_enabled,
@@ -102,7 +100,7 @@ pub(super) fn highest_epoch(dirs: &DataDirs, known: Epoch) -> Result<Epoch, Star
 
 /// Step 2: stores `tree`, without its sessions, as the start of the epoch of `first`.
 pub(super) fn begin_new_epoch(cfg: &Config, dirs: &DataDirs, tree: &mut Tree, first: Zxid) -> io::Result<()> {
-    let _progress = spinner("Writing the snapshot");
+    let _progress = spinner("writing the snapshot");
     restore::end_sessions(tree, first).map_err(io::Error::other)?;
     let owner = fs::metadata(&dirs.snapshots)?;
     for file in [EpochFile::Accepted, EpochFile::Current] {

@@ -9,7 +9,7 @@ use crate::{
     arguments::SecureArguments,
     files::EXIT_CODE_WARNINGS,
     installation::search::find_named_config,
-    status::spinner::with_spinner,
+    spinner::with_spinner,
     text::{json, table},
 };
 use authority::{Authority, Folder};

@@ -156,7 +156,7 @@ pub(super) const COMMANDS: &[ShellCommand] = &[
         "Bring a subtree back from a backup or a data directory; -n previews", restore::run)
         .takes(&["n", "until:", "before:", "undo:", "only:", "by:", "overwrite:", "force", "missing",
             "delete", "from:", "counter-max:", "data-log-dir:", "salvage", "whole-log"], 2).repeats(&["by", "overwrite"])
-        .details(restore::OPTIONS_HELP),
+        .details(restore::OPTIONS_HELP).local(),
     command("set", "path data [-s] [-v version] [-b]", "Replace a node's data", nodes::set).takes(&["s", "v:", "b", "file:"], 2)
         .more_help("\n -file <arg> Read the data from a file, or - for standard input")
         .details("\n -b         Supply data in base64 format\n -s         Print znode stats additionally\n -v <arg>   Set with an expected version\n"),
@@ -308,6 +308,7 @@ fn connect(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     let text = invocation.operand(0).unwrap_or(&shell.server_text).to_owned();
     let servers = text.parse::<ConnectString>().map_err(|error| CommandError::invalid(error.to_string()))?;
     shell.replace_session(&text, servers)?;
+    shell.is_server_typed |= invocation.operand(0).is_some();
     shell.connect("")
 }
 

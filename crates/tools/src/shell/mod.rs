@@ -27,6 +27,7 @@ mod script;
 mod sequence;
 mod signals;
 mod snapshot;
+mod source_commands;
 mod state;
 mod subtree;
 mod syntax;
@@ -38,30 +39,18 @@ mod writer;
 
 pub(crate) use commands::overview;
 pub(crate) use options::HELP;
+pub(crate) use source_commands::run_undo;
 
-use crate::{
-    error::ToolError,
-    files::{
-        arguments::UndoArguments,
-        history::client_address,
-        place::{self, ToolInput},
-    },
-};
 use error::CommandError;
 use options::{OnError, ShellOptions};
 use state::{SharedShell, Shell};
 use std::{
     ffi::OsString,
     io::{self, IsTerminal},
-    path::Path,
     process::ExitCode,
 };
-use undo::{UndoOutcome, request::UndoRequest};
 use zkfast_config::StartError;
 use zkfast_host::installation::scripts::Script;
-
-/// The exit code of `zkfast undo` if it could not reverse all selected changes.
-const INCOMPLETE: u8 = 3;
 
 pub(crate) fn has_command(word: &str) -> bool {
     commands::find(word).is_some()
@@ -109,32 +98,6 @@ pub(crate) fn run(words: &[OsString], is_verb: fn(&str) -> bool) -> Result<ExitC
     }
     shell.finish();
     Ok(ExitCode::from(shell.exit_code))
-}
-
-pub(crate) fn run_undo(arguments: &UndoArguments, source: &Path) -> Result<ExitCode, ToolError> {
-    let source = place::file_or_standard_input(source)?;
-    let request = UndoRequest::of_arguments(arguments, source)?;
-    let own_server = match ToolInput::of(source, arguments.source.data_log_dir.as_deref())? {
-        ToolInput::Directories(_) => client_address(source),
-        ToolInput::File(_) => None,
-    };
-    let mut connection = arguments.connection.clone();
-    // As in the shell, the last --server wins, so that it can be appended to a printed command.
-    let server = connection.server.pop().or_else(|| connection.named_servers());
-    connection.server = Vec::from_iter(server.or(own_server));
-    // The paths are those in the server's files, as `history` prints them, so a chroot does not apply.
-    let is_json = arguments.format.is_json();
-    let options = ShellOptions { connection, is_json, ignores_chroot: true, ..ShellOptions::default() };
-
-    let shared = SharedShell::new(Shell::new(&options)?);
-    let mut shell = shared.lock();
-    shared.keep_alive(|_| {});
-    shell.runs_one_command = true;
-    let outcome = shell.connect(&arguments.path).and_then(|()| undo::run(&mut shell, &request));
-    let is_incomplete = matches!(outcome, Ok(UndoOutcome::Incomplete));
-    shell.end_command(outcome.map(drop));
-    shell.finish();
-    Ok(ExitCode::from(if is_incomplete && shell.exit_code == 0 { INCOMPLETE } else { shell.exit_code }))
 }
 
 /// Prints the banner, and connects if zkCli would connect before the first command.

@@ -40,7 +40,12 @@ impl ShellOutput {
 
     /// Counts a step of a walk, and shows the count on a terminal if the walk takes long.
     pub(super) fn count_node(&mut self) -> CommandResult {
-        if self.progress.count() {
+        self.show_count(self.progress.nodes() + 1, "read")
+    }
+
+    /// The same with the total so far, and with what was done to those nodes.
+    pub(super) fn show_count(&mut self, nodes: u64, action: &'static str) -> CommandResult {
+        if self.progress.set(nodes, action) {
             self.flush()?;
             self.progress.show();
         }

@@ -1,4 +1,4 @@
-//! The line on standard error that shows how many nodes a long command has read or written.
+//! The line on standard error that shows how many nodes a long command has read, written or deleted.
 
 use indicatif::HumanCount;
 use std::{
@@ -15,7 +15,7 @@ const CLEAR: &str = "\r\x1b[K";
 pub(super) struct WalkProgress {
     is_wanted: bool,
     nodes: u64,
-    /// "read" or "written".
+    /// What was done to the nodes, such as "read".
     action: &'static str,
     /// When the line is shown next. It is set by the first node after each update.
     due: Option<Instant>,
@@ -29,12 +29,11 @@ impl WalkProgress {
         Self { is_wanted, nodes: 0, action: "read", due: None, is_shown: false }
     }
 
-    /// Counts one node. Returns whether it is time for [`Self::show`].
-    pub(super) fn count(&mut self) -> bool {
-        self.set(self.nodes + 1, "read")
+    pub(super) fn nodes(&self) -> u64 {
+        self.nodes
     }
 
-    /// As [`Self::count`], with the total so far.
+    /// Records the total so far. Returns whether it is time for [`Self::show`].
     pub(super) fn set(&mut self, nodes: u64, action: &'static str) -> bool {
         (self.nodes, self.action) = (nodes, action);
         self.is_wanted && Instant::now() >= *self.due.get_or_insert_with(|| Instant::now() + INTERVAL)

@@ -91,6 +91,8 @@ pub(super) struct Shell {
     /// The server list as the user typed it.
     pub(super) server_text: String,
     pub(super) servers: ConnectString,
+    /// The servers come from `-server` or `connect`, and not from `ZKFAST_SERVER` or the default.
+    pub(super) is_server_typed: bool,
     /// For a printed command that connects as this shell does.
     pub(super) credential_options: String,
     pub(super) waits_for_connection: bool,
@@ -135,6 +137,7 @@ impl Shell {
             digest,
             server_text: options.connection.server_text(),
             servers,
+            is_server_typed: !options.connection.server.is_empty(),
             credential_options: options.connection.credential_options(),
             waits_for_connection: options.waits_for_connection,
             output: ShellOutput::new(options.is_json, super::is_zk_cli()),
@@ -214,15 +217,6 @@ impl Shell {
         let mut client = self.client();
         client.enable_keeper_operations();
         Ok(walk.next(&mut client))
-    }
-
-    /// Shows the number of written nodes on a terminal, if the command takes long.
-    pub(super) fn show_written(&mut self, nodes: u64) -> CommandResult {
-        if self.output.progress.set(nodes, "written") {
-            self.output.flush()?;
-            self.output.progress.show();
-        }
-        Ok(())
     }
 
     /// The next name of a list, unless the user has interrupted the command.

@@ -114,6 +114,7 @@ fn run_deletion(
     batch_size: i32,
     may_have_deleted: &mut bool,
 ) -> CommandResult {
+    let mut deleted = 0;
     loop {
         shell.check_interrupt()?;
         let Some(step) = deletion.step(&mut shell.client()) else { return Ok(()) };
@@ -124,7 +125,8 @@ fn run_deletion(
             }
             return Err(error).at(&path);
         }
-        (0..step.deleted).try_for_each(|_| shell.output.count_node())?;
+        deleted += step.deleted as u64;
+        shell.output.show_count(deleted, "deleted")?;
     }
 }
 

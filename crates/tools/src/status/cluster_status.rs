@@ -7,9 +7,9 @@ use rustls::ClientConfig;
 use serde_json::Value;
 use zkfast_wire::{Ensemble, ServerId};
 
-use super::spinner::with_spinner;
 use crate::{
     connection::ConnectionOptions,
+    spinner::with_spinner,
     text::{json, table},
 };
 use zkfast_config::{Config, JavaFlags, Member, PeerAddress, StartError, tls::TlsKeys};

@@ -3,4 +3,3 @@
 pub(crate) mod cluster_status;
 pub(crate) mod named_servers;
 pub(crate) mod probe;
-pub(crate) mod spinner;

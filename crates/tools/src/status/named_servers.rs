@@ -1,9 +1,10 @@
 //! `zkfast status --server`: the state of servers whose configuration files are not on this machine.
 
-use super::{cluster_status, spinner::with_spinner};
+use super::cluster_status;
 use crate::{
     connection::ConnectionOptions,
     error::ToolError,
+    spinner::with_spinner,
     text::{json::compact, table},
 };
 use serde::Serialize;

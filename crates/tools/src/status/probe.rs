@@ -10,8 +10,11 @@ use std::time::Duration;
 use rustls::{ClientConfig, ClientConnection, pki_types::ServerName};
 use zkfast_client::four_letter_command_over;
 
-use super::{cluster_status, spinner::with_spinner};
-use crate::text::{json, table};
+use super::cluster_status;
+use crate::{
+    spinner::with_spinner,
+    text::{json, table},
+};
 use zkfast_config::{Config, ConfigError, JavaFlags, my_id, tls::TlsKeys, zoo_cfg::is_wildcard};
 use zkfast_host::{
     admin::local_login::LocalLogin,

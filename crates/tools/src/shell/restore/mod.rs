@@ -9,7 +9,7 @@ use super::{
     error::{AtPath, CommandError, CommandResult},
     json::WriteTotals,
     output::counted,
-    sequence,
+    sequence, source_commands,
     state::Shell,
     syntax::Invocation,
     undo::{self, UndoOutcome, request::UndoRequest},
@@ -84,6 +84,7 @@ pub(super) fn run(shell: &mut Shell, invocation: &Invocation) -> CommandResult {
     }
     let log_dir = invocation.value("data-log-dir").map(Path::new);
     shell.require_unused_stdin(source)?;
+    source_commands::connect_for_restore(shell, root, Path::new(source), log_dir)?;
     let file = place::file_or_standard_input(Path::new(if source == "/dev/stdin" { "-" } else { source }))?;
     // With -from, the destination has nothing to reverse, and gets the state before the changes.
     let request = UndoRequest::of_invocation(invocation, saved_root, &shell.servers.chroot, file)?;

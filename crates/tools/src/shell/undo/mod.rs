@@ -49,9 +49,16 @@ pub(super) fn run(shell: &mut Shell, request: &UndoRequest<'_>) -> Result<UndoOu
     let first = *request.accident.zxids.start();
     if shell.client().last_zxid() < first {
         let server = &shell.server_text;
-        shell
-            .output
-            .note(&format!("Warning: {server} has not reached {first}. Check that it is the right server."));
+        if !shell.is_server_typed {
+            return Err(CommandError::invalid(format!(
+                "{server} has not reached {first}, so the source may belong to another server. Nothing was \
+                 changed.\nTo write to it all the same, add: --server {}",
+                shell_word(server)
+            )));
+        }
+        let warning =
+            format!("Warning: {server} has not reached {first}. Check that it is the right server.");
+        shell.output.note(&warning);
     }
     let writer = SubtreeWriter::new(shell);
     let identity = ShellIdentity::of(shell);

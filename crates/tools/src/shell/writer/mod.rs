@@ -277,7 +277,7 @@ impl SubtreeWriter {
             return Ok(());
         }
         shell.check_interrupt()?;
-        shell.show_written(self.window.oldest_index().unwrap_or(self.node_index))?;
+        shell.output.show_count(self.window.oldest_index().unwrap_or(self.node_index), "written")?;
         self.window.send_round(shell)
     }
 

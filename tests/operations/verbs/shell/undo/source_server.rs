@@ -82,3 +82,15 @@ fn zoo_cfg_names_the_server_if_nothing_else_does() {
         with_variable(&bench, "", &format!("{command} -n"), "").expect(0, &["create  /a"]);
     }
 }
+
+/// A data directory names no server. Danger: a leftover variable sends its data to a new test server.
+#[test]
+fn server_that_is_behind_the_source_must_be_typed() {
+    let ((bench, [_, undo]), other) = (after_accident(), bench(&[]));
+    let (command, leftover) = (undo.replace("own.cfg", "data"), other.server.address.to_string());
+    let refused = with_variable(&bench, &leftover, &command, "").expect(1, &["has not reached"]);
+    assert_eq!(other.run("ls /").ok(), "[zookeeper]\n");
+    let option = refused.err.split_once("add: ").expect("advice").1.trim_end();
+    with_variable(&bench, &leftover, &format!("{command} {option}"), "").ok();
+    assert_eq!(other.run("get /a").ok(), "secret\n");
+}
