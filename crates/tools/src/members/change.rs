@@ -140,7 +140,7 @@ fn carry_out(
         change.report("Dry run: nothing was changed.\n");
         return Ok(("planned", after.ensemble));
     }
-    change.progress.stage("Changing the members", None);
+    change.progress.stage("changing the members", None);
     let deadline = change.deadline();
     let committed = change.commit(&after, deadline)?;
     change.report(&format!("Committed configuration {:x}.\n", committed.version));
