@@ -150,7 +150,7 @@ fn root_is_counted_at_once_unless_the_tree_is_far_ahead() {
     assert_eq!(code_of(&mut story, writer, &create("/last")), ErrorCode::OK);
     story.tree.set_last_applied(Zxid(story.tree.last_applied().0 + 1024));
     story.ask(counter, 3, &Request::GetAllChildrenNumber("".into()));
-    assert_eq!(numbers(&mut story), []);
+    assert!(numbers(&mut story).is_empty(), "it walks");
     (0..30).for_each(|_| story.core.end_turn());
     assert_eq!(numbers(&mut story), [paths.len() + 5]);
 }
