@@ -13,12 +13,15 @@ pub fn validate(path: &str) -> Result<(), ClientError> {
         _ if path.ends_with('/') => return invalid("Path must not end with / character"),
         _ => {}
     }
+    // Most paths are printable ASCII, and no name in them is empty or begins with a dot.
+    let is_plain = |[before, byte]: &[u8; 2]| {
+        matches!(byte, b' '..=b'~') & !((*before == b'/') & matches!(byte, b'/' | b'.'))
+    };
+    if path.as_bytes().array_windows().fold(true, |all, pair| all & is_plain(pair)) {
+        return Ok(());
+    }
     let mut position = 1;
     for name in path[1..].split('/') {
-        if !matches!(name, "" | "." | "..") && name.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
-            position += name.len() + 1;
-            continue;
-        }
         // Java forbids control characters, surrogates, the private use area and U+FFF0 to U+FFFF.
         let mut units = name.encode_utf16().enumerate();
         let forbidden =
@@ -45,15 +48,15 @@ pub fn child(parent: &str, name: &str) -> String {
 
 /// The parent and the last name of a path; `None` for the root.
 pub fn split(path: &str) -> Option<(&str, &str)> {
-    let (parent, name) = path.rsplit_once('/').filter(|_| path != "/")?;
-    Some((if parent.is_empty() { "/" } else { parent }, name))
+    let slash = path.bytes().rposition(|byte| byte == b'/').filter(|_| path != "/")?;
+    Some((&path[..slash.max(1)], &path[slash + 1..]))
 }
 
 /// Prepends `root` to the absolute path `path`.
 pub fn under(root: &str, path: &str) -> String {
     match (root, path) {
         ("/", path) | (path, "/") => path.to_owned(),
-        _ => format!("{root}{path}"),
+        _ => [root, path].concat(),
     }
 }
 

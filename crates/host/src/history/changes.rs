@@ -100,7 +100,7 @@ impl HistoryLine {
         while relative(&self.path, &other.path).is_none()
             && let Some((parent, _)) = split(&self.path)
         {
-            self.path = parent.to_owned();
+            self.path.truncate(parent.len());
         }
         // Each line may cover the common ancestor itself, znodes below it, or both.
         let own_covers_top = !self.is_children && self.path.len() == length;
@@ -133,10 +133,13 @@ impl ChangeGroup {
         Self { lines: Vec::from_iter((!sum.samples.is_empty()).then(|| sum.clone())), sum }
     }
 
-    fn joined(mut self, more: Self) -> Self {
+    fn add(&mut self, more: Self) {
         self.sum.absorb(&more.sum);
-        self.lines.extend(more.lines);
-        self.lines.truncate(LISTED_MAX + 1);
+        self.lines.extend(more.lines.into_iter().take(LISTED_MAX + 1 - self.lines.len()));
+    }
+
+    fn joined(mut self, more: Self) -> Self {
+        self.add(more);
         self
     }
 
@@ -175,7 +178,7 @@ impl OpenRuns {
         self.changed.insert(path, is_kept);
     }
 
-    fn add(&mut self, parent: String, more: ChangeGroup, root: &str) {
+    fn add(&mut self, parent: &str, more: ChangeGroup, root: &str) {
         self.join(parent, more);
         if self.runs.len() > OPEN_RUNS_MAX {
             self.merge_older_runs(root);
@@ -199,13 +202,15 @@ impl OpenRuns {
         let depth = Vec::from_iter(1..=deepest)
             .partition_point(|depth| BTreeSet::from_iter(keys(*depth)).len() <= LISTED_MAX);
         let keys = Vec::from_iter(keys(depth).map(str::to_owned));
-        keys.into_iter().zip(older).for_each(|(key, (_, run))| self.join(key, run));
+        keys.into_iter().zip(older).for_each(|(key, (_, run))| self.join(&key, run));
     }
 
-    fn join(&mut self, parent: String, more: ChangeGroup) {
+    fn join(&mut self, parent: &str, more: ChangeGroup) {
         self.last_ms = self.last_ms.max(more.sum.last.1);
-        let run = self.runs.remove(&parent).into_iter().chain([more]).reduce(ChangeGroup::joined);
-        self.runs.extend(run.map(|run| (parent, run)));
+        match self.runs.get_mut(parent) {
+            Some(run) => run.add(more),
+            None => _ = self.runs.insert(parent.to_owned(), more),
+        }
     }
 
     fn into_group(self) -> Option<ChangeGroup> {
@@ -379,7 +384,7 @@ impl ChangeList {
         if is_listed {
             open.remember(PathHash::of(path), path == self.root);
         }
-        open.add(parent.to_owned(), ChangeGroup::of(change), &self.root);
+        open.add(parent, ChangeGroup::of(change), &self.root);
     }
 
     /// Adds the session's last deletes to its earlier ones. Recursive deletes form a group of their own instead.
@@ -395,7 +400,7 @@ impl ChangeList {
                 .for_each(|group| self.end(group));
         } else {
             let earlier = self.open.entry((session, EARLIER_DELETES)).or_default();
-            deletes.runs.into_iter().for_each(|(parent, run)| earlier.add(parent, run, &self.root));
+            deletes.runs.into_iter().for_each(|(parent, run)| earlier.add(&parent, run, &self.root));
             let root = PathHash::of(&self.root);
             deletes.changed.into_keys().for_each(|path| earlier.remember(path, path == root));
         }

@@ -23,7 +23,7 @@ const STEP_OVERHEAD_BYTES: usize = 65;
 /// The sequence number at the end of `name`, plus 1. `None` if the name has none.
 pub(super) fn counter_after_name(name: &str) -> Option<u32> {
     let digits = name.get(name.len().checked_sub(DIGITS)?..)?;
-    let number: i32 = digits.parse().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
+    let number: i32 = digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())??;
     Some(number.checked_add(1)?.cast_unsigned())
 }
 
