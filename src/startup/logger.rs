@@ -29,7 +29,7 @@ use crate::runtime::memory;
 use repeats::{Repeats, Site};
 use rotation::{Rotation, STANDARD_ERROR};
 use zkfast_config::{StartError, calendar::date_time, limits};
-use zkfast_host::history::span::time_text;
+use zkfast_history::span::time_text;
 
 /// How long an error line, or a flush, may wait for standard error.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,8 +11,13 @@ pub fn printable(text: &str) -> String {
 /// Escapes control characters, backslashes and double quotes with a backslash, so that the text is one line
 /// without effect on a terminal.
 pub fn escaped(text: &str) -> Cow<'_, str> {
-    let is_special = |letter: char| letter.is_control() || ['\\', '"'].contains(&letter);
-    if !text.contains(is_special) {
+    let is_special = |letter: char| letter.is_control() || matches!(letter, '\\' | '"');
+    // A dump calls this for each path. Unlike an iterator, this loop is also fast at a low optimization level.
+    let mut rest = text.as_bytes();
+    while let [b' ' | b'!' | b'#'..=b'[' | b']'..=b'~', later @ ..] = rest {
+        rest = later;
+    }
+    if rest.is_empty() || !text.contains(is_special) {
         return text.into();
     }
     text.chars()

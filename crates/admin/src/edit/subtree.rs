@@ -30,7 +30,7 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_client::{Client, DeleteBatches, DeleteTarget, path};
-use zkfast_host::history::{
+use zkfast_history::{
     selection::session_range,
     undo_command::{BulkDeletion, settled_zxid},
 };

@@ -18,7 +18,7 @@ use crate::{
 use hyper::StatusCode;
 use std::sync::Arc;
 use zkfast_config::{ensemble::HostPort, zoo_cfg::is_wildcard};
-use zkfast_host::history::{HistoryVisitor, ZnodeSearch};
+use zkfast_history::{HistoryVisitor, ZnodeSearch};
 use zkfast_wire::{Acl, Perms, Zxid};
 
 /// `/console/history?path=/a&through=0x1f` returns one page of changes, from the zxid `through` backwards.

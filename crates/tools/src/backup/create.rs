@@ -27,7 +27,8 @@ use std::{
     process::ExitCode,
 };
 use zkfast_config::{calendar, version};
-use zkfast_host::{admin::routes, history::span::time_text};
+use zkfast_history::span::time_text;
+use zkfast_host::admin::routes;
 use zkfast_storage::backup_file::{BackupFault, BackupReader, BackupWriter};
 
 pub(crate) fn run(arguments: &BackupArguments) -> Result<ExitCode, ToolError> {

@@ -7,10 +7,8 @@ use super::salvage::own_command;
 use crate::error::ToolError;
 use std::{collections::HashMap, path::Path, rc::Rc};
 use zkfast_client::{CreateMode, path};
-use zkfast_host::{
-    history::past_node::{NodeFollower, PastNode, PastState},
-    text::shell_word,
-};
+use zkfast_history::past_node::{NodeFollower, PastNode, PastState};
+use zkfast_host::text::shell_word;
 use zkfast_storage::backup_file::{BackupItem, BackupReader};
 use zkfast_wire::{StatPersisted, Txn, Zxid};
 

@@ -30,8 +30,9 @@ use std::{
     process::ExitCode,
 };
 use zkfast_config::{Config, my_id};
+use zkfast_history::span::time_text;
 use zkfast_host::launch::lost_data::check_working_directory;
-use zkfast_host::{history::span::time_text, installation::scripts, launch::directories::snapshot_options};
+use zkfast_host::{installation::scripts, launch::directories::snapshot_options};
 use zkfast_storage::{
     DataDirs,
     backup_file::{BackupItem, BackupReader, BackupSpan},

@@ -5,7 +5,7 @@ use crate::{connection::ConnectionOptions, text::format::FormatOption};
 use clap::{Args, Subcommand};
 use std::{ops::RangeInclusive, path::PathBuf};
 use zkfast_config::StartError;
-use zkfast_host::history::selection::{KINDS, session_range, zxid_range};
+use zkfast_history::selection::{KINDS, session_range, zxid_range};
 use zkfast_wire::{SessionId, TxnHeader, Zxid};
 
 #[derive(Clone, Debug, Subcommand)]

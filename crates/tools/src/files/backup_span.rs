@@ -5,7 +5,7 @@ use super::{lenient_tree_config, output::Printer, point::HistoryPoint};
 use crate::error::ToolError;
 use bytes::Bytes;
 use std::path::Path;
-use zkfast_host::history::span::time_text;
+use zkfast_history::span::time_text;
 use zkfast_storage::{
     backup_file::{BackupItem, BackupReader, BackupSpan},
     recovery::{

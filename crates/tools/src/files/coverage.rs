@@ -6,7 +6,7 @@
 
 use super::{arguments::RangeOptions, point::HistoryPoint};
 use std::ops::RangeInclusive;
-use zkfast_host::history::{clients::server_of, missing::MissingPeriod, span::LogSpan};
+use zkfast_history::{clients::server_of, missing::MissingPeriod, span::LogSpan};
 use zkfast_wire::{SessionId, Txn, TxnHeader, Zxid};
 
 /// What the files that were read have and lack.

@@ -21,18 +21,16 @@ use std::{
     path::Path,
     process::ExitCode,
 };
-use zkfast_host::{
-    history::{
-        changes::{ChangeList, DELETE, HistoryLine, SAMPLES_MAX},
-        clients::{KnownClients, server_of},
-        missing::MissingPeriod,
-        routine,
-        selection::Accident,
-        span::{LogSpan, time_text},
-        undo_command::Undo,
-    },
-    text::escaped,
+use zkfast_history::{
+    changes::{ChangeList, DELETE, HistoryLine, SAMPLES_MAX},
+    clients::{KnownClients, server_of},
+    missing::MissingPeriod,
+    routine,
+    selection::Accident,
+    span::{LogSpan, time_text},
+    undo_command::Undo,
 };
+use zkfast_host::text::escaped;
 use zkfast_storage::session_log::{self, SessionClient};
 use zkfast_wire::{SessionId, Zxid};
 

@@ -10,13 +10,13 @@ use super::{
 use crate::{error::ToolError, text::json::AsText};
 use serde::Serialize;
 use std::{path::Path, process::ExitCode};
+use zkfast_history::{
+    logged_change::{has_failed, path_of},
+    missing::{self, MissingPeriod},
+    span::time_text,
+};
 use zkfast_host::{
     admin::export_format::acl_json,
-    history::{
-        logged_change::{has_failed, path_of},
-        missing::{self, MissingPeriod},
-        span::time_text,
-    },
     text::{acl_text, escaped},
 };
 use zkfast_storage::{

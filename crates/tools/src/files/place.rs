@@ -9,10 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 use zkfast_config::Config;
-use zkfast_host::{
-    history::clients::KnownClients,
-    installation::{lines::Lines, scripts},
-};
+use zkfast_history::clients::KnownClients;
+use zkfast_host::installation::{lines::Lines, scripts};
 use zkfast_storage::{
     DataDirs,
     backup_file::BackupReader,

@@ -4,7 +4,7 @@ use crate::error::ToolError;
 use std::{fmt, path::Path};
 use time::{OffsetDateTime, format_description};
 use zkfast_config::calendar::wall_ms;
-use zkfast_host::history::span::time_text;
+use zkfast_history::span::time_text;
 use zkfast_text::duration;
 use zkfast_wire::Zxid;
 

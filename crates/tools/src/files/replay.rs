@@ -1,5 +1,5 @@
 //! Reads all of a source's history, for `history` and `undo`. To follow selected znodes, it gives one
-//! snapshot and the logs after it to `zkfast_host::history::past_node`.
+//! snapshot and the logs after it to `zkfast_history::past_node`.
 
 use super::{
     coverage::LogExtent,
@@ -10,8 +10,8 @@ use super::{
 };
 use crate::error::ToolError;
 use std::{io::Read, path::Path};
-pub(crate) use zkfast_host::history::past_node::{FollowedNodes, PastNode, PastState, restorable_mode};
-use zkfast_host::history::{
+pub(crate) use zkfast_history::past_node::{FollowedNodes, PastNode, PastState, restorable_mode};
+use zkfast_history::{
     logged_change::LoggedChange,
     missing::{self, MissingPeriod},
     past_node::NodeFollower,

@@ -16,9 +16,9 @@ use std::{
     process::ExitCode,
     sync::Arc,
 };
+use zkfast_history::span::time_text;
 use zkfast_host::{
     admin::export_format::acl_json,
-    history::span::time_text,
     text::{absolute_word, acl_text, escaped, shell_word},
 };
 use zkfast_storage::{

@@ -26,10 +26,10 @@ use std::{
 };
 use zkfast_client::path;
 use zkfast_config::available_memory;
-use zkfast_host::{
-    history::{logged_change::LoggedChange, missing::MissingPeriod, selection::Accident, span::LogSpan},
-    text::escaped,
+use zkfast_history::{
+    logged_change::LoggedChange, missing::MissingPeriod, selection::Accident, span::LogSpan,
 };
+use zkfast_host::text::escaped;
 use zkfast_tree::acl::allowed;
 use zkfast_wire::{Acl, Perms, SessionId, Zxid};
 

@@ -16,8 +16,8 @@ use serde::Serialize;
 use serde_json::Value;
 use std::{convert::Infallible, io, path::Path, process::ExitCode};
 use zkfast_config::{Config, StartError};
+use zkfast_history::span::time_text;
 use zkfast_host::{
-    history::span::time_text,
     installation::scripts,
     launch::forecast::{self, RecoveredState, StartForecast},
     text::escaped,

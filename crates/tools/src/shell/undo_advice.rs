@@ -12,10 +12,8 @@ use super::{
 };
 use std::time::Duration;
 use zkfast_client::path;
-use zkfast_host::{
-    history::undo_command::{BulkDeletion, settled_zxid},
-    text::{absolute_word, shell_word},
-};
+use zkfast_history::undo_command::{BulkDeletion, settled_zxid};
+use zkfast_host::text::{absolute_word, shell_word};
 use zkfast_wire::Zxid;
 
 /// Runs `write` with signals deferred. With `undo_root`, it then prints the command that reverses the writes

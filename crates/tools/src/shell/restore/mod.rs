@@ -29,10 +29,8 @@ use crate::{
 use plan::{RestorePlan, is_system};
 use std::path::Path;
 use zkfast_client::path;
-use zkfast_host::{
-    history::span::time_text,
-    text::{absolute_word, shell_word},
-};
+use zkfast_history::span::time_text;
+use zkfast_host::text::{absolute_word, shell_word};
 use zkfast_wire::Zxid;
 
 pub(super) const OPTIONS_HELP: &str = "

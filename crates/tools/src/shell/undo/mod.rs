@@ -25,10 +25,8 @@ use planner::UndoPlanner;
 use request::{UndoMode, UndoRequest};
 use std::collections::BTreeMap;
 use zkfast_client::path;
-use zkfast_host::{
-    history::{clients::KnownClients, selection::range_text, span::time_text},
-    text::{absolute_word, shell_word},
-};
+use zkfast_history::{clients::KnownClients, selection::range_text, span::time_text};
+use zkfast_host::text::{absolute_word, shell_word};
 use zkfast_wire::ErrorCode;
 
 /// The sessions that the text output names. A script may have used thousands.

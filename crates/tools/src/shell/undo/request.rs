@@ -16,7 +16,7 @@ use std::{
     path::Path,
 };
 use zkfast_client::path;
-use zkfast_host::history::{
+use zkfast_history::{
     clients::KnownClients,
     selection::{Accident, KINDS, session_range, zxid_range},
 };

@@ -1,11 +1,11 @@
 //! Finds the user and the address of a session id in the servers' session logs (`zkfast_sessions.log`).
 
 use super::span::LogSpan;
-use crate::text::escaped;
 use std::{
     collections::{BTreeMap, HashMap},
     path::PathBuf,
 };
+use zkfast_host::text::escaped;
 use zkfast_storage::{
     DataDirs,
     session_log::{self, SessionClient},
@@ -36,7 +36,7 @@ impl KnownClients {
     }
 
     /// The wanted sessions in the session log beside `dirs`.
-    pub(super) fn of(dirs: &DataDirs, is_wanted: impl Fn(SessionId) -> bool) -> Self {
+    pub(crate) fn of(dirs: &DataDirs, is_wanted: impl Fn(SessionId) -> bool) -> Self {
         let path = dirs.snapshots.join("..").join(session_log::NAME);
         Self::index(session_log::read(&path, &is_wanted).unwrap_or_default())
     }

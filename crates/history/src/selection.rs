@@ -11,7 +11,7 @@ pub const KINDS: [&str; 5] = ["create", "delete", "set", "setAcl", "multi"];
 
 /// Whether a transaction of `session` and `kind` matches the options `--by` and `--only`. An option that is
 /// not given excludes nothing.
-pub(super) fn meets_options(
+pub(crate) fn meets_options(
     by: &[RangeInclusive<SessionId>],
     only: Option<&str>,
     (session, kind): (SessionId, &str),

@@ -27,7 +27,7 @@ pub struct HistoryVisitor<'a> {
 
 /// The variants are ordered, so `min` gives the access under several ACLs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Access {
+pub(crate) enum Access {
     Denied,
     /// The files no longer hold one of the ACLs.
     Unknown,
@@ -36,7 +36,7 @@ pub(super) enum Access {
 
 impl Access {
     /// The field `hidden` of the console's `replies.d.ts`.
-    pub(super) fn hidden(self) -> Option<&'static str> {
+    pub(crate) fn hidden(self) -> Option<&'static str> {
         match self {
             Self::Denied => Some("denied"),
             Self::Unknown => Some("unknown"),
@@ -48,7 +48,7 @@ impl Access {
 impl HistoryVisitor<'_> {
     /// The access to all states from `since` on, if it is known without replaying the ACL's changes. `since`
     /// is `None` for logs that may not lead to today's tree.
-    pub(super) fn access_to_all(&self, since: Option<Zxid>) -> Option<Access> {
+    pub(crate) fn access_to_all(&self, since: Option<Zxid>) -> Option<Access> {
         if !self.may_read_today {
             return Some(Access::Denied);
         }
@@ -82,7 +82,7 @@ struct OpenState {
 }
 
 /// Follows a znode's ACL through its changes, oldest first, for a visitor who may read it today.
-pub(super) struct AclReplay<'a> {
+pub(crate) struct AclReplay<'a> {
     visitor: &'a HistoryVisitor<'a>,
     /// The zxids of the page. Only their states are tracked.
     wanted: RangeInclusive<Zxid>,
@@ -95,18 +95,18 @@ pub(super) struct AclReplay<'a> {
 }
 
 impl<'a> AclReplay<'a> {
-    pub(super) fn new(visitor: &'a HistoryVisitor<'a>, wanted: RangeInclusive<Zxid>) -> Self {
+    pub(crate) fn new(visitor: &'a HistoryVisitor<'a>, wanted: RangeInclusive<Zxid>) -> Self {
         let (node, access) = (PastNode::default(), Access::Unknown);
         Self { visitor, wanted, node, access, open: Vec::new(), closed: BTreeMap::new() }
     }
 
     /// Begins with the znode of a snapshot, as the first wanted state.
-    pub(super) fn begin_with(&mut self, node: PastNode) {
+    pub(crate) fn begin_with(&mut self, node: PastNode) {
         self.enter(node);
         self.track(*self.wanted.start(), true);
     }
 
-    pub(super) fn add(&mut self, change: &LoggedChange<'_>) {
+    pub(crate) fn add(&mut self, change: &LoggedChange<'_>) {
         let zxid = change.header.zxid;
         let Some(new) = PastNode::after(change, Some(&self.node)) else {
             self.track(zxid, false);
@@ -134,12 +134,12 @@ impl<'a> AclReplay<'a> {
     }
 
     /// Whether no change after `reached` can hide a wanted state.
-    pub(super) fn is_done(&self, reached: Zxid) -> bool {
+    pub(crate) fn is_done(&self, reached: Zxid) -> bool {
         reached >= *self.wanted.end() && self.open.iter().all(|state| self.has_all_acls(state))
     }
 
     /// Notes that changes may be missing here.
-    pub(super) fn interrupt(&mut self) {
+    pub(crate) fn interrupt(&mut self) {
         for index in 0..self.open.len() {
             if !self.has_all_acls(&self.open[index]) {
                 self.open[index].access = self.open[index].access.min(Access::Unknown);
@@ -150,7 +150,7 @@ impl<'a> AclReplay<'a> {
 
     /// The access to each of the page's states that the replay has seen. All parts of a multi get the lowest
     /// access among them.
-    pub(super) fn finish(mut self) -> BTreeMap<Zxid, Access> {
+    pub(crate) fn finish(mut self) -> BTreeMap<Zxid, Access> {
         self.interrupt();
         self.closed
     }

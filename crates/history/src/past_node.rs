@@ -36,13 +36,13 @@ pub fn restorable_mode(owner: Owner) -> Option<CreateMode> {
 }
 
 impl PastNode {
-    pub(super) fn stored(StoredNode { data, acl, stat, .. }: StoredNode<'_>) -> Self {
+    pub(crate) fn stored(StoredNode { data, acl, stat, .. }: StoredNode<'_>) -> Self {
         let mode = restorable_mode(Owner::decode(stat.ephemeral_owner, true));
         Self { data: data.map(Rc::from), acl, mode, stat }
     }
 
     /// The znode after `change`. `None` after a delete, and after a write to a znode that does not exist.
-    pub(super) fn after(change: &LoggedChange<'_>, old: Option<&Self>) -> Option<Self> {
+    pub(crate) fn after(change: &LoggedChange<'_>, old: Option<&Self>) -> Option<Self> {
         let owned = |acl: &[Acl<'_>]| acl.iter().cloned().map(Acl::into_owned).collect();
         let TxnHeader { zxid: mzxid, time_ms: ctime_ms, .. } = *change.header;
         Some(match change.part {

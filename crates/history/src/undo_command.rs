@@ -4,9 +4,9 @@ use super::{
     changes::HistoryLine,
     selection::{Accident, KINDS, range_text},
 };
-use crate::text::{absolute_word, shell_word};
 use std::path::PathBuf;
 use zkfast_client::{Client, ClientError};
+use zkfast_host::text::{absolute_word, shell_word};
 use zkfast_storage::DataDirs;
 use zkfast_wire::{SessionId, Zxid};
 
@@ -75,7 +75,7 @@ pub struct Undo {
 
 impl Undo {
     /// For the files of a running server, which have these `states`.
-    pub(super) fn of_server(dirs: &DataDirs, server: Option<String>, states: std::ops::Range<Zxid>) -> Self {
+    pub(crate) fn of_server(dirs: &DataDirs, server: Option<String>, states: std::ops::Range<Zxid>) -> Self {
         Self {
             source: dirs.snapshots.with_file_name(""),
             log_dir: (dirs.logs != dirs.snapshots).then(|| dirs.logs.with_file_name("")),
@@ -86,7 +86,7 @@ impl Undo {
     }
 
     /// The command that lists the changes to the subtree at `path`.
-    pub(super) fn history_command(&self, path: &str) -> String {
+    pub(crate) fn history_command(&self, path: &str) -> String {
         let command = format!("zkfast history {} {}", shell_word(path), absolute_word(&self.source));
         self.with_options(vec![command])
     }

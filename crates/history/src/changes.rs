@@ -28,10 +28,10 @@ use zkfast_client::path::{relative, split};
 use zkfast_wire::{SessionId, Txn, TxnHeader, Zxid};
 
 /// A longer pause ends a run.
-pub(super) const PAUSE_MS_MAX: i64 = 60_000;
+pub(crate) const PAUSE_MS_MAX: i64 = 60_000;
 
 /// A longer pause ends a script, and a recursive delete. It allows for the start of a JVM, or an election.
-pub(super) const STEP_PAUSE_MS_MAX: i64 = 10_000;
+pub(crate) const STEP_PAUSE_MS_MAX: i64 = 10_000;
 
 /// A longer run or group is printed as one line.
 const LISTED_MAX: usize = 16;
@@ -57,7 +57,7 @@ pub struct HistoryLine {
     /// The action of its changes; `multi` if they differ.
     pub action: &'static str,
     /// The kind of its transactions; `None` if they differ.
-    pub(super) kind: Option<&'static str>,
+    pub(crate) kind: Option<&'static str>,
     /// The first of its `sessions`.
     pub session: SessionId,
     pub sessions: BTreeSet<SessionId>,
@@ -71,7 +71,7 @@ pub struct HistoryLine {
     pub first: (Zxid, i64),
     pub last: (Zxid, i64),
     /// All its znodes are known to be ephemeral.
-    pub(super) is_ephemeral: bool,
+    pub(crate) is_ephemeral: bool,
     /// The position of its first change, which also orders the parts of a multi.
     order: u64,
     /// The line covers both `path` and descendants of it.

@@ -14,7 +14,6 @@ use super::{
     span::LogSpan,
     undo_command::Undo,
 };
-use crate::text::acl_text;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use memchr::memmem::Finder;
 use serde::Serialize;
@@ -24,6 +23,7 @@ use std::{
     time::{Duration, Instant},
 };
 use zkfast_client::path::relative;
+use zkfast_host::text::acl_text;
 use zkfast_storage::{
     DataDirs,
     data_dirs::{NamedFile, first_log_after},

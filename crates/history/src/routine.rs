@@ -79,7 +79,7 @@ pub fn foldable(groups: &[ChangeGroup]) -> Vec<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::changes::ChangeList;
+    use crate::changes::ChangeList;
     use std::collections::HashMap;
     use zkfast_wire::{OpCode, Txn, TxnHeader, Zxid};
 
