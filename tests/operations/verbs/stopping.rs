@@ -21,6 +21,22 @@ fn stop_fails_beside_a_server_in_the_foreground() {
     assert_stop_is_refused(Kind::Zkfast, "runs in the foreground");
 }
 
+/// Danger: `stop` finds no server, because `dataDir` is relative or was changed after the start.
+#[test]
+fn stop_fails_while_the_client_port_is_open() {
+    let home = support::directory();
+    let server = Server::start(Kind::Zkfast, home.path(), &Settings::default());
+    let (config, port) = (home.path().join("changed.cfg"), server.address.port());
+    let stop = |host: &str| {
+        fs::write(&config, format!("dataDir=elsewhere\nclientPort={port}\n{host}")).expect("a file");
+        script::run(support::zkfast(&["stop"]).arg(&config).current_dir(home.path()))
+    };
+    for host in ["", "clientPortAddress=127.0.0.1"] {
+        stop(host).expect(1, &["FAILED TO STOP", &format!("one listens on {}", server.address)]);
+    }
+    stop("clientPortAddress=127.0.0.2").expect(0, &["no zookeeper to stop"]);
+}
+
 #[test]
 #[ignore = "needs java"]
 fn stop_fails_beside_an_apache_without_a_pid_file() {

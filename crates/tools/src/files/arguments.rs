@@ -1,7 +1,7 @@
 //! The command lines of the verbs that work on files.
 
 use super::point::{self, HistoryPoint, TimeCrossings};
-use crate::{connection::ConnectionOptions, text::format::FormatOption};
+use crate::{connection::ConnectionOptions, error::ToolError, text::format::FormatOption};
 use clap::{Args, Subcommand};
 use std::{ops::RangeInclusive, path::PathBuf};
 use zkfast_config::StartError;
@@ -58,6 +58,19 @@ pub(crate) struct RangeOptions {
 }
 
 impl RangeOptions {
+    /// Ages count backwards, so `--since 1s --until 1h` is easily typed.
+    pub(crate) fn require_order(&self) -> Result<(), ToolError> {
+        let is_reversed = match self.since.zip(self.until) {
+            Some((HistoryPoint::Zxid(since), HistoryPoint::Zxid(until))) => since > until,
+            Some((HistoryPoint::Time(since), HistoryPoint::Time(until))) => since > until,
+            _ => false,
+        };
+        if is_reversed {
+            return Err(ToolError::Usage("--since is later than --until. Swap their values".to_owned()));
+        }
+        Ok(())
+    }
+
     /// A check against backward clock jumps, for each end of the range that is a time.
     pub(super) fn crossings(&self) -> Vec<TimeCrossings> {
         let ends =

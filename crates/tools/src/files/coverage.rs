@@ -1,7 +1,7 @@
 //! Decides whether the files cover the range that `--since` and `--until` name. Without this check, a missing
 //! log would look like a period without changes. This file does no I/O.
 //!
-//! Without `--since`, a listing begins where the files do. An undo must reverse all of its selection, so it
+//! Without `--since` and `--by`, a listing begins where the files do. An undo must reverse all of its selection, so it
 //! needs all earlier transactions, unless the files show when the selected sessions began.
 
 use super::{arguments::RangeOptions, point::HistoryPoint};
@@ -111,13 +111,17 @@ impl<'a> LogQuery<'a> {
         extent.missing.iter().copied().chain(rest).filter(|period| self.needs(period)).collect()
     }
 
-    /// As [`Self::missing`], for a listing. The period before the files counts only if the range names it.
+    /// As [`Self::missing`], for a listing. The period before the files counts only if the range names it, or
+    /// a selected session may have written in it.
     pub(super) fn missing_from_listing(&self, extent: &LogExtent, is_live: bool) -> Vec<MissingPeriod> {
         let RangeOptions { since, until } = *self.range;
         let mut periods = self.missing(extent, is_live);
         periods.retain(|period| {
             let ends_within = |(until, (zxid, ms)): (HistoryPoint, _)| until.compare(zxid, ms).is_le();
-            period.after.is_some() || since.is_some() || until.zip(period.through).is_some_and(ends_within)
+            period.after.is_some()
+                || since.is_some()
+                || !self.lives.is_empty()
+                || until.zip(period.through).is_some_and(ends_within)
         });
         periods
     }

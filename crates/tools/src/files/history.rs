@@ -11,7 +11,7 @@ use super::{
     output::Printer,
     place::ToolInput,
     replay::{self, FollowedNodes, HistoryPart, PastState},
-    source_config::SourceConfig,
+    source_config::{SourceConfig, other_server_of},
 };
 use crate::{error::ToolError, text::json::AsText};
 use serde::Serialize;
@@ -105,6 +105,11 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
             undo.log_dir = (dirs.logs != dirs.snapshots).then(|| dirs.logs.with_file_name(""));
         }
         undo.server = undo.server.or_else(|| client_address(source));
+        if undo.server.is_none()
+            && let Some(advice) = other_server_of(source, dirs)
+        {
+            printer.note(format_args!("The undo commands need a server: {advice}"));
+        }
     }
     let clients = input.clients(&arguments.source.sessions)?;
     // --diff folds nothing, because repeated changes differ in their values.
@@ -117,6 +122,7 @@ pub(crate) fn run(arguments: &HistoryArguments, source: &Path) -> Result<ExitCod
     let mut extended = may_fold.then(|| list(arguments.limit.saturating_mul(FOLDED_FACTOR)));
     let parts = HistoryPart::all(source, &input)?;
     let (range, mut current_part) = (&arguments.range, 0);
+    range.require_order()?;
     let mut query = LogQuery::new(range, &arguments.selection.by);
     let (whole, each) =
         replay::read_parts(&input, &parts, range.since, &mut printer, |part, (header, txn, _)| {

@@ -37,6 +37,7 @@ use zkfast_wire::{
 pub(crate) fn dump(arguments: &LogDumpArguments) -> Result<ExitCode, ToolError> {
     let path = &*arguments.source;
     let (input, range) = (ToolInput::of(path, None)?, &arguments.range);
+    range.require_order()?;
     let mut printer = Printer::new(arguments.format);
     let extent = read(&input, path, ReadStart::Since(range.since), &mut printer, |printer, decoded| {
         if range.includes(&decoded.0) { print_record(printer, arguments, decoded) } else { Ok(()) }

@@ -8,6 +8,7 @@ pub(crate) mod cleanup;
 mod coverage;
 pub(crate) mod diff;
 pub(crate) mod history;
+pub(crate) mod local_server;
 pub(crate) mod log;
 pub(crate) mod output;
 pub(crate) mod place;

@@ -1,6 +1,6 @@
 //! The servers that a `zoo.cfg` describes, and the choice of a server by the commands whose source it is.
 
-use super::place::ToolInput;
+use super::{local_server, place::ToolInput};
 use crate::{connection::ConnectionOptions, error::ToolError};
 use std::{
     net::{SocketAddr, UdpSocket},
@@ -12,19 +12,30 @@ use zkfast_host::{
     installation::{known_members, scripts},
     text::shell_word,
 };
+use zkfast_storage::DataDirs;
 
 /// The server of a command that writes the data of `source` and has no `--server`. `None` leaves the choice
 /// to `ZKFAST_SERVER` and the default.
 ///
 /// A `zoo.cfg` comes between those two, if the command `may_switch` to its server. Otherwise they must name
-/// the file's server or its ensemble: a leftover variable would send one ensemble's data to another.
+/// the file's server or its ensemble: a leftover variable would send one ensemble's data to another. The
+/// same holds for the directory of a running server.
 pub(crate) fn server_for_source(
     source: &Path,
     log_dir: Option<&Path>,
     may_switch: bool,
 ) -> Result<Option<String>, ToolError> {
-    if !source.is_file() || matches!(ToolInput::of(source, log_dir)?, ToolInput::File(_)) {
+    // Looking at a pipe would consume it.
+    if !source.is_file() && !source.is_dir() {
         return Ok(None);
+    }
+    match ToolInput::of(source, log_dir)? {
+        ToolInput::File(_) => return Ok(None),
+        ToolInput::Directories(dirs) if !source.is_file() => {
+            let refusal = |cause| Err(ToolError::Usage(format!("{cause}\nNothing was changed.")));
+            return other_server_of(source, &dirs).map_or(Ok(None), refusal);
+        }
+        ToolInput::Directories(_) => {}
     }
     let (config, implied) = (SourceConfig::read(source), ConnectionOptions::default());
     let own = config.as_ref().and_then(SourceConfig::client_address);
@@ -46,11 +57,24 @@ pub(crate) fn server_for_source(
     )))
 }
 
-pub(super) struct SourceConfig(Config);
+/// The cause and the advice, if a command without `--server` would not write to the running server of `dirs`.
+pub(super) fn other_server_of(source: &Path, dirs: &DataDirs) -> Option<String> {
+    let implied = ConnectionOptions::default();
+    let addresses = local_server::other_owner(dirs, &implied.servers().ok()?.servers)?;
+    Some(format!(
+        "{} belongs to a server that listens on {}, and not on {}. Name the server to write to with --server \
+         HOST:PORT.",
+        source.display(),
+        Vec::from_iter(addresses.iter().map(ToString::to_string)).join(" and "),
+        implied.server_text()
+    ))
+}
+
+pub(crate) struct SourceConfig(Config);
 
 impl SourceConfig {
     /// `None` if no server would start with this file.
-    pub(super) fn read(file: &Path) -> Option<Self> {
+    pub(crate) fn read(file: &Path) -> Option<Self> {
         Config::load(file, &scripts::server_flags(file), None).ok().map(Self)
     }
 
@@ -66,6 +90,18 @@ impl SourceConfig {
     pub(super) fn client_address(&self) -> Option<String> {
         let (host, port) = self.listeners().next()?;
         Some(HostPort { host: host.unwrap_or("localhost").to_owned(), port }.to_string())
+    }
+
+    /// An address of the file's own server on which some process of this host listens.
+    pub(crate) fn open_port(&self) -> Option<SocketAddr> {
+        let is_own = |listener: &SocketAddr| {
+            self.listeners().any(|(host, port)| {
+                let server = host.map(|host| ServerAddress { host: host.to_owned(), port });
+                listener.port() == port
+                    && server.is_none_or(|server| local_server::is_reached_at(*listener, &server))
+            })
+        };
+        zkfast_procfs::listening_sockets().into_values().find(is_own)
     }
 
     /// Whether `server` is the file's own server, or another member of its ensemble, under any name.

@@ -246,6 +246,7 @@ pub(crate) fn limit_to_range(
     source: &Path,
     log_dir: Option<&Path>,
 ) -> Result<(), ToolError> {
+    range.require_order()?;
     let printer = &mut Printer::new(FormatOption::default());
     let is_own = |change: &LoggedChange<'_>| accident.includes(change) || accident.deletes_ancestor(change);
     let (mut first, mut last) = (None, Zxid::ZERO);

@@ -16,7 +16,11 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::supervisor;
-use crate::{files::EXIT_CODE_WARNINGS, spinner::with_spinner, text::table};
+use crate::{
+    files::{EXIT_CODE_WARNINGS, source_config::SourceConfig},
+    spinner::with_spinner,
+    text::table,
+};
 use zkfast_config::Environment;
 use zkfast_host::{
     check::DaemonFacts,
@@ -301,12 +305,25 @@ impl Daemon {
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                     "is not readable, so its server may be running"
                 }
-                _ => return Ok(()),
+                _ => return self.ensure_port_is_closed(),
             };
         Err(format!(
             "{} {problem}. Run this command where the server runs, as its user or as root.",
             dirs.snapshots.display()
         ))
+    }
+
+    /// The server may have been started with another `dataDir`, or with a relative one in another directory.
+    fn ensure_port_is_closed(&self) -> Result<(), String> {
+        let has_own_port = self.options.iter().any(|word| word.to_string_lossy().starts_with("--client-"));
+        let config = SourceConfig::read(&self.config).filter(|_| !has_own_port);
+        config.and_then(|config| config.open_port()).map_or(Ok(()), |address| {
+            Err(format!(
+                "no server uses {}, but one listens on {address}. Run this command in the directory in which that \
+                 was started, and with the dataDir that it was started with.",
+                self.data_dir.display()
+            ))
+        })
     }
 
     /// The PID of the server for this configuration. After a restart of the machine or container, the PID in the file may belong

@@ -4,7 +4,7 @@ use super::{
     error::{AtPath, CommandError, CommandResult},
     json::{IdentityJson, JsonLine},
     state::Shell,
-    syntax::{Invocation, QUOTING_ADVICE},
+    syntax::{Invocation, QUOTING_ADVICE, refuse_unless_zk_cli},
 };
 use zkfast_client::Walk;
 use zkfast_host::admin::export_format::acl_json;
@@ -21,7 +21,14 @@ pub(super) fn permissions(letters: &str) -> Result<Perms, char> {
 /// Parses `scheme:id:perms,...`. zkCli skips an invalid part (`AclParser`), so that `read` grants delete and
 /// admin, and `RW` nothing. This shell refuses it under both of its names.
 pub(super) fn parse(text: &str) -> Result<Vec<Acl<'_>>, CommandError> {
-    text.trim_end_matches(',').split(',').map(parse_entry).collect()
+    let acl: Vec<_> = text.trim_end_matches(',').split(',').map(parse_entry).collect::<Result<_, _>>()?;
+    refuse_unless_zk_cli(acl.iter().all(|entry| entry.perms == Perms(0)), || {
+        CommandError::invalid(
+            "This ACL grants nothing, so only a super user could change it again. End an entry with some of the \
+             letters cdrwa. If you mean it, run the shell as zkCli.sh.",
+        )
+    })?;
+    Ok(acl)
 }
 
 fn parse_entry(entry: &str) -> Result<Acl<'_>, CommandError> {

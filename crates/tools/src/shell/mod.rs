@@ -14,7 +14,6 @@ mod find;
 mod identity;
 mod import;
 mod json;
-mod local_server;
 mod members;
 mod nodes;
 mod options;

@@ -7,9 +7,10 @@
 use super::{
     error::{AtPath, CommandError, CommandResult},
     json::JsonLine,
-    local_server, signals,
+    signals,
     state::{RECONNECT_WAIT, Shell},
 };
+use crate::files::local_server;
 use std::time::Duration;
 use zkfast_client::path;
 use zkfast_history::undo_command::{BulkDeletion, settled_zxid};

@@ -29,6 +29,7 @@ fn ignored_words_are_refused_and_change_nothing() {
         ("get -b -x /app", "-b and -x cannot be combined"),
         ("ls -R -s /app", "-s and -R cannot be combined"),
         ("removewatches -c -d /app", "-c and -d cannot be combined"),
+        ("setAcl /app world:anyone:", "grants nothing"),
         ("printwatches yes", "printwatches on|off"),
         ("redo", "redo cmdno"),
     ] {

@@ -82,6 +82,8 @@ fn purged_logs_do_not_matter_before_the_session_or_the_period() {
     let mut recent = bench.server.client(40_000);
     recent.create("/a/wrong", b"", 0).unwrap();
     tool(&bench, &format!("history /a data --since 1h --by {}", recent.session)).expect(0, &["/a/wrong"]);
+    tool(&bench, &format!("history /a data --by {}", recent.session)).ok();
+    tool(&bench, &format!("history /a data --by {}", culprit.session)).expect(3, &["lacks the transactions"]);
     run(&bench, &format!("zkfast undo /a data --by {}", recent.session)).expect(0, &["1 deleted"]);
 
     let snapshot = fs::File::open(&dirs(&bench).snapshots().unwrap()[0].path).unwrap();

@@ -83,14 +83,47 @@ fn zoo_cfg_names_the_server_if_nothing_else_does() {
     }
 }
 
-/// A data directory names no server. Danger: a leftover variable sends its data to a new test server.
+/// Danger: the data in a running server's directory goes to a busier server, so that no zxid shows the mistake.
+#[test]
+fn directory_of_a_running_server_is_restored_only_to_that_server() {
+    let ((bench, commands), other) = (after_accident(), bench(&[]));
+    let (own, leftover) = (bench.server.address.to_string(), other.server.address.to_string());
+    other.script(&"set / busy\n".repeat(50)).ok();
+    let cause = format!("listens on {own}");
+    with_variable(&bench, &leftover, "zkfast history /a data", "").expect(0, &["need a server", &cause]);
+    for (command, code) in commands.iter().map(|command| command.replace("own.cfg", "data")).zip([1, 2]) {
+        with_variable(&bench, &leftover, &command, "").expect(code, &[&cause, "Nothing was changed"]);
+        with_variable(&bench, &own, &format!("{command} -n"), "").expect(0, &["create  /a"]);
+    }
+    assert_eq!(other.run("ls /").ok(), "[zookeeper]\n");
+}
+
+/// A backup names no server. Danger: a leftover variable sends its data to a new test server.
 #[test]
 fn server_that_is_behind_the_source_must_be_typed() {
     let ((bench, [_, undo]), other) = (after_accident(), bench(&[]));
-    let (command, leftover) = (undo.replace("own.cfg", "data"), other.server.address.to_string());
+    tool(&bench, "backup --from data --history saved").ok();
+    let (command, leftover) = (undo.replace("own.cfg", "saved"), other.server.address.to_string());
     let refused = with_variable(&bench, &leftover, &command, "").expect(1, &["has not reached"]);
     assert_eq!(other.run("ls /").ok(), "[zookeeper]\n");
     let option = refused.err.split_once("add: ").expect("advice").1.trim_end();
     with_variable(&bench, &leftover, &format!("{command} {option}"), "").ok();
     assert_eq!(other.run("get /a").ok(), "secret\n");
+}
+
+/// Danger: a range that holds nothing is reported as a period without changes.
+#[test]
+fn reversed_range_is_refused() {
+    let (bench, _) = after_accident();
+    for command in ["history /a data", "log dump data", "undo /a data --by 0x1"] {
+        for range in ["--since 1s --until 1h", "--since 0x3 --until 0x2"] {
+            let ran = with_variable(
+                &bench,
+                &bench.server.address.to_string(),
+                &format!("zkfast {command} {range}"),
+                "",
+            );
+            assert!(ran.code != 0 && ran.err.contains("Swap their values"), "{ran:?}");
+        }
+    }
 }
