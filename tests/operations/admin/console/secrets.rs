@@ -129,7 +129,10 @@ fn old_value_is_hidden_if_its_acl_is_no_longer_known() {
     assert_eq!(reasons("/gone"), ["denied"; 4]);
 
     fs::remove_file(&logs[1].path).expect("a lost log");
-    assert_eq!(reasons("/gone"), ["unknown"; 3]);
+    // A page ends at the hole. The snapshot after it has the ACL, but nothing has the one before it.
+    let pages = history_pages_as(STRANGER, address, "/gone");
+    let changes = pages.iter().flat_map(|page| page["changes"].as_array().expect("changes"));
+    assert_eq!(Vec::from_iter(changes.map(|change| &change["hidden"])), ["denied", "denied", "unknown"]);
 
     fs::remove_file(&logs[0].path).expect("a purge");
     assert_eq!(reasons("/gone"), ["denied"; 2]);

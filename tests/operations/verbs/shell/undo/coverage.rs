@@ -53,7 +53,7 @@ fn logs_that_begin_inside_the_accident_are_refused() {
     let undo = format!("zkfast undo /a data --by {} --only delete", culprit.session);
     // The files reach back to the first transaction, although that is not an hour ago.
     run(&bench, &format!("{undo} --since 1h -n")).expect(0, &["10 created"]);
-    assert_eq!(tool(&bench, "history /a data --since 1h").expect(0, &[]).err, "");
+    assert_eq!(run(&bench, "zkfast history /a data --since 1h").expect(0, &[]).err, "");
     purge(&bench);
     let period = "lacks the transactions through 0x11 (";
     for range in ["--since 0x2", "", "--until 0x20"] {
