@@ -12,7 +12,8 @@ pub fn printable(text: &str) -> String {
 /// without effect on a terminal.
 pub fn escaped(text: &str) -> Cow<'_, str> {
     let is_special = |letter: char| letter.is_control() || matches!(letter, '\\' | '"');
-    // A dump calls this for each path. Unlike an iterator, this loop is also fast at a low optimization level.
+    // A dump calls this for each path. Unlike an iterator, this loop is also fast at a low optimization
+    // level.
     let mut rest = text.as_bytes();
     while let [b' ' | b'!' | b'#'..=b'[' | b']'..=b'~', later @ ..] = rest {
         rest = later;

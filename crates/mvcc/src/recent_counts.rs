@@ -1,4 +1,5 @@
-//! The number of znodes after each of the latest transactions, so that a reader need not walk the whole tree to count it.
+//! The number of znodes after each of the latest transactions, so that a reader need not walk the whole tree
+//! to count it.
 
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use zkfast_wire::Zxid;
@@ -11,7 +12,8 @@ struct Entry {
     count: AtomicUsize,
 }
 
-/// A ring in which each zxid overwrites an older one. Its cache lines are apart from those that each read needs.
+/// A ring in which each zxid overwrites an older one. Its cache lines are apart from those that each read
+/// needs.
 #[repr(align(128))]
 pub(crate) struct RecentCounts([Entry; ENTRIES]);
 
@@ -33,8 +35,8 @@ impl RecentCounts {
         entry.count.store(count, Ordering::Release);
     }
 
-    /// The count is not older than `view`, because the reader has advanced there after [`Self::record`]. If it
-    /// is newer, acquiring it also shows the newer zxid.
+    /// The count is not older than `view`, because the reader has advanced there after [`Self::record`]. If
+    /// it is newer, acquiring it also shows the newer zxid.
     pub(crate) fn at(&self, view: Zxid) -> Option<usize> {
         let entry = self.entry(view);
         let count = entry.count.load(Ordering::Acquire);

@@ -1,6 +1,6 @@
 // Curator clients with default settings. Argument: their connect string.
-// For each line of input, each client writes, and waits until Curator has read the current members. The program then prints the
-// clients' connect strings. A lost session ends it.
+// For each line of input, each client writes, and waits until Curator has read the current members. The
+// program then prints the clients' connect strings. A lost session ends it.
 
 import java.util.ArrayList;
 import java.util.Scanner;
@@ -36,7 +36,8 @@ public class Trackers {
                 // Polled: Curator has no listener for this.
                 Thread.sleep(10);
             }
-            // Curator sets the connect string just after the version, in the event thread, which also runs this callback.
+            // Curator sets the connect string just after the version, in the event thread, which also runs
+            // this callback.
             var done = new CountDownLatch(1);
             curator.getZookeeperClient().getZooKeeper().sync("/", (code, path, context) -> done.countDown(), null);
             done.await();

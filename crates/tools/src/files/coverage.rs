@@ -1,8 +1,8 @@
 //! Decides whether the files cover the range that `--since` and `--until` name. Without this check, a missing
 //! log would look like a period without changes. This file does no I/O.
 //!
-//! Without `--since` and `--by`, a listing begins where the files do. An undo must reverse all of its selection, so it
-//! needs all earlier transactions, unless the files show when the selected sessions began.
+//! Without `--since` and `--by`, a listing begins where the files do. An undo must reverse all of its
+//! selection, so it needs all earlier transactions, unless the files show when the selected sessions began.
 
 use super::{arguments::RangeOptions, point::HistoryPoint};
 use std::ops::RangeInclusive;

@@ -18,14 +18,15 @@ use zkfast_text::encoding;
 /// The longest line of a script: many times the largest value that a server takes by default.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
-/// Whether the shell prints a prompt and the command for each line, as zkCli does with JLine 2 on its class path.
-/// JLine 3 omits the command and its line break, so that results follow the prompt. Scripts that remove such a
-/// prompt also work without it.
+/// Whether the shell prints a prompt and the command for each line, as zkCli does with JLine 2 on its class
+/// path. JLine 3 omits the command and its line break, so that results follow the prompt. Scripts that remove
+/// such a prompt also work without it.
 pub(super) fn shows_prompts(shell: &Shell) -> bool {
     shell.output.mimics_zk_cli && env::var_os("ZKFAST_JLINE").is_none_or(|value| value != "false")
 }
 
-/// Without `on_error`, the shell stops at an error. As zkCli, it goes on and exits with the last command's code.
+/// Without `on_error`, the shell stops at an error. As zkCli, it goes on and exits with the last command's
+/// code.
 pub(super) fn run(shared: &SharedShell, on_error: Option<OnError>) {
     // Ignore write errors: the next command detects a closed standard output.
     shared.keep_alive(|text| table::print(&text));
@@ -81,7 +82,8 @@ fn run_line(shell: &mut Shell, line: &[u8]) {
     }
 }
 
-/// Splits at LF, CR and CRLF, as Java does. A line is complete at its CR, so a writer need not send more first.
+/// Splits at LF, CR and CRLF, as Java does. A line is complete at its CR, so a writer need not send more
+/// first.
 struct Lines<R> {
     input: R,
     follows_return: bool,

@@ -9,7 +9,8 @@ use std::str::FromStr;
 
 pub(super) const QUOTING_ADVICE: &str = "Put quotes around an argument that contains spaces.";
 
-/// zkCli ignores a part of some inputs, and scripts for it rely on that. Under its own name, the shell refuses them.
+/// zkCli ignores a part of some inputs, and scripts for it rely on that. Under its own name, the shell
+/// refuses them.
 pub(super) fn refuse_unless_zk_cli(is_misread: bool, error: impl FnOnce() -> CommandError) -> CommandResult {
     if is_misread && !is_zk_cli() { Err(error()) } else { Ok(()) }
 }

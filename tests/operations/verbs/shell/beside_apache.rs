@@ -123,8 +123,8 @@ fn a_session_through_the_link_is_zk_cli_s() {
     assert_eq!(one.ok(), format!("Connecting to {address}\n\n{banner}\n[zookeeper]\n"));
 }
 
-/// The lines that zkCli prints for a piped script with these jars first on its class path, and those of zkfast.
-/// Events are left out, because zkCli prints them on a thread of their own.
+/// The lines that zkCli prints for a piped script with these jars first on its class path, and those of
+/// zkfast. Events are left out, because zkCli prints them on a thread of their own.
 fn piped(bench: &Bench, jars: &[&str], script: &str) -> [Vec<String>; 2] {
     let address = bench.server.address.to_string();
     let link = bench.home.path().join("zkCli.sh");
@@ -150,7 +150,8 @@ fn piped(bench: &Bench, jars: &[&str], script: &str) -> [Vec<String>; 2] {
     )
 }
 
-/// O117. Danger: `echo 'ls /' | zkCli.sh | tail -n2 | head -n1` gives another line than with Apache's distribution.
+/// O117. Danger: `echo 'ls /' | zkCli.sh | tail -n2 | head -n1` gives another line than with Apache's
+/// distribution.
 #[test]
 #[ignore = "needs java"]
 fn piped_commands_have_the_prompts_of_jline_2() {

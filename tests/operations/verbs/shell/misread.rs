@@ -82,7 +82,8 @@ fn every_kind_of_line_break_ends_a_command() {
     ran.fails(1, "Stopped at line 5.");
 }
 
-/// Danger: the usual ways to pick a result from a piped zkCli.sh or zookeeper-shell fail; or a log gets a password.
+/// Danger: the usual ways to pick a result from a piped zkCli.sh or zookeeper-shell fail; or a log gets a
+/// password.
 #[test]
 fn piped_zk_cli_ends_with_a_prompt_unless_it_lacks_jline() {
     let bench = Bench::new();

@@ -102,7 +102,8 @@ fn zk_cli_continues_without_an_unreadable_jaas_file() {
     assert!(ran.ok().ends_with("\n[zookeeper]\n"));
 }
 
-/// Danger: one Latin-1 byte ends a script that Apache's shell runs to its end; or it is stored as another character.
+/// Danger: one Latin-1 byte ends a script that Apache's shell runs to its end; or it is stored as another
+/// character.
 #[test]
 fn input_that_is_not_utf_8_is_replaced_only_by_zk_cli() {
     let bench = Bench::new();

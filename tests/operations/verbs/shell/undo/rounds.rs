@@ -37,7 +37,7 @@ fn delete_app(bench: &Bench) -> String {
     let mut culprit = bench.server.client(40_000);
     let paths = tree::read(&mut culprit, "/app").into_keys().rev();
     culprit.call_all(Vec::from_iter(paths.map(|path| delete(&path))));
-    format!("undo /app data --by {}", culprit.session)
+    format!("undo /app data --server $ZKFAST_SERVER --by {}", culprit.session)
 }
 
 /// Runs a command, and returns the server's flushes and an upper bound of the round trips. Without
@@ -128,7 +128,8 @@ fn chain_returns_in_linear_time() {
     let mut culprit = bench.server.client(40_000);
     bench.server.client(40_000).call_all(paths.iter().map(|path| create(path, 0)));
     culprit.call_all(paths.iter().rev().map(|path| delete(path)));
-    let (_, round_trips) = cost(&bench, &format!("undo /app data --by {}", culprit.session), true);
+    let (_, round_trips) =
+        cost(&bench, &format!("undo /app data --server $ZKFAST_SERVER --by {}", culprit.session), true);
     assert!(round_trips <= 500, "{round_trips}");
     culprit.exists(&paths[1999], false).unwrap();
 }

@@ -83,7 +83,8 @@ fn zoo_cfg_names_the_server_if_nothing_else_does() {
     }
 }
 
-/// Danger: the data in a running server's directory goes to a busier server, so that no zxid shows the mistake.
+/// Danger: the data in a running server's directory goes to a busier server, so that no zxid shows the
+/// mistake.
 #[test]
 fn directory_of_a_running_server_is_restored_only_to_that_server() {
     let ((bench, commands), other) = (after_accident(), bench(&[]));
