@@ -14,32 +14,29 @@ use zkfast_client::ServerAddress;
 use zkfast_procfs::{descriptors, listening_sockets, pids};
 use zkfast_storage::{DataDirs, lock::LOCK_NAME};
 
-/// A process that listens on TCP ports.
-struct ListeningProcess {
-    addresses: Vec<SocketAddr>,
-    /// The path of each open file, and its link in `/proc`.
-    files: Vec<(PathBuf, PathBuf)>,
+/// The path of each open file of a process, and its link in `/proc`.
+type OpenFiles = Vec<(PathBuf, PathBuf)>;
+
+fn processes() -> impl Iterator<Item = OpenFiles> {
+    let with_path = |link: PathBuf| Some((fs::read_link(&link).ok()?, link));
+    pids().filter_map(move |pid| Some(descriptors(pid).ok()?.filter_map(with_path).collect()))
 }
 
-fn listening_processes() -> impl Iterator<Item = ListeningProcess> {
+/// The listening addresses, by the path of their sockets among [`OpenFiles`].
+fn listeners() -> HashMap<PathBuf, SocketAddr> {
     let name = |(inode, address)| (PathBuf::from(format!("socket:[{inode}]")), address);
-    let sockets = HashMap::<_, _>::from_iter(listening_sockets().into_iter().map(name));
-    pids().filter_map(move |pid| {
-        let links = descriptors(pid).ok()?.filter_map(|link| Some((fs::read_link(&link).ok()?, link)));
-        let files = Vec::from_iter(links);
-        let addresses = Vec::from_iter(files.iter().filter_map(|(file, _)| sockets.get(file).copied()));
-        (!addresses.is_empty()).then_some(ListeningProcess { addresses, files })
-    })
+    listening_sockets().into_iter().map(name).collect()
 }
 
 /// The directories of one of `servers`. `None` if no zkfast runs there, or this user cannot see its files.
 pub(crate) fn directories(servers: &[ServerAddress]) -> Option<DataDirs> {
-    // Most servers are on other hosts, and reading every process takes long.
-    if !is_any_reached(&Vec::from_iter(listening_sockets().into_values()), servers) {
+    let mut reached = listeners();
+    reached.retain(|_, listener| servers.iter().any(|server| is_reached_at(*listener, server)));
+    if reached.is_empty() {
         return None;
     }
-    let mut reached = listening_processes().filter(|process| is_any_reached(&process.addresses, servers));
-    reached.find_map(|process| locked_directories(&process.files))
+    let mut listening = processes().filter(|files| files.iter().any(|(file, _)| reached.contains_key(file)));
+    listening.find_map(|files| locked_directories(&files))
 }
 
 /// The addresses on which the server of `dirs` listens, if it runs on this host and is none of `servers`.
@@ -47,14 +44,17 @@ pub(crate) fn directories(servers: &[ServerAddress]) -> Option<DataDirs> {
 pub(super) fn other_owner(dirs: &DataDirs, servers: &[ServerAddress]) -> Option<Vec<SocketAddr>> {
     let own = Vec::from_iter(dirs.distinct().filter_map(|dir| dir.canonicalize().ok()));
     let is_own = |(file, link): &(PathBuf, PathBuf)| {
-        own.iter().any(|dir| file.parent() == Some(dir)) && is_same_file(file, link)
+        let is_log = file.file_stem().is_some_and(|stem| stem == "log");
+        (is_log || file.ends_with(LOCK_NAME))
+            && own.iter().any(|dir| file.parent() == Some(dir))
+            && is_same_file(file, link)
     };
-    let owner = listening_processes().find(|process| process.files.iter().any(is_own))?;
-    (!is_any_reached(&owner.addresses, servers)).then_some(owner.addresses)
-}
-
-fn is_any_reached(listeners: &[SocketAddr], servers: &[ServerAddress]) -> bool {
-    listeners.iter().any(|listener| servers.iter().any(|server| is_reached_at(*listener, server)))
+    // A backup agent may have a log open too.
+    let files = Vec::from_iter(processes().filter(|files| files.iter().any(is_own)).flatten());
+    let listeners = (!files.is_empty()).then(listeners)?;
+    let addresses = Vec::from_iter(files.iter().filter_map(|(file, _)| listeners.get(file).copied()));
+    let is_reached = |listener: &SocketAddr| servers.iter().any(|server| is_reached_at(*listener, server));
+    (!addresses.is_empty() && !addresses.iter().any(is_reached)).then_some(addresses)
 }
 
 /// In a container, the path of an open file may name another file.
