@@ -133,12 +133,18 @@ impl ExportLines<'_> {
             }
             self.input.consume(count);
         }
-        // `black_box` keeps the compiler from removing the unused allocation.
-        let can_be_copied =
-            || hint::black_box(&mut Vec::<u8>::new()).try_reserve(LINE_COPIES * bytes).is_ok();
-        if fits && (bytes < LONG_LINE_BYTES || can_be_copied()) {
-            return Ok(());
-        }
-        Err(self.error(&format!("there is not enough memory for this line of {} MiB", bytes >> 20)))
+        if fits { Ok(()) } else { Err(self.error(&lack_of_memory(bytes))) }
     }
+}
+
+/// Fails unless the copies of `line` fit into the memory.
+pub(super) fn require_room_to_copy(line: &[u8]) -> Result<(), String> {
+    // `black_box` keeps the compiler from removing the unused allocation.
+    let fits = line.len() < LONG_LINE_BYTES
+        || hint::black_box(&mut Vec::<u8>::new()).try_reserve(LINE_COPIES * line.len()).is_ok();
+    if fits { Ok(()) } else { Err(lack_of_memory(line.len())) }
+}
+
+fn lack_of_memory(line_bytes: usize) -> String {
+    format!("there is not enough memory for this line of {} MiB", line_bytes >> 20)
 }

@@ -1,6 +1,6 @@
 //! Parses the lines of an export, as `export_format.rs` in `zkfast-host` has them, and checks their order.
 
-use super::lines::ExportLines;
+use super::lines::{ExportLines, require_room_to_copy};
 use crate::{
     shell::{acl, error::CommandError},
     text::json::compact,
@@ -195,6 +195,7 @@ impl<'a> ExportReader<'a> {
         if line.len() > LINE_VALUES_MAX && count_values(line) > LINE_VALUES_MAX {
             return Err(format!("the line has more than {LINE_VALUES_MAX} JSON values, so it is no znode"));
         }
+        require_room_to_copy(line)?;
         let repeated = self.repeated.as_ref().filter(|last| line.ends_with(last.line_end.as_bytes()));
         if let Some(last) = repeated {
             line.truncate(line.len() - last.line_end.len());
