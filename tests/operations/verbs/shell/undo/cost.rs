@@ -19,7 +19,7 @@ fn measured(home: &Path, wrapper: [&str; 3], words: &str) -> (u64, String) {
 
 /// Danger: `history` keeps something for each parent, and a server's pod runs out of memory.
 #[test]
-#[ignore = "needs python3"]
+#[ignore = "needs python"]
 fn locks_with_a_parent_each_take_little_memory() {
     const PEAK_KIB: &str = "import resource, subprocess, sys; subprocess.check_call(sys.argv[1:]); \
                             print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)";
