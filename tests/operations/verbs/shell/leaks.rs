@@ -269,6 +269,8 @@ fn with_peak_kib(bench: &Bench, words: &str) -> (u64, String) {
 fn walks_need_little_more_memory_than_the_widest_list() {
     const ITEMS: usize = 100_000;
     const NAMES_KIB: u64 = ITEMS as u64 * (4 + 90) / 1024;
+    // The reads and the deletes in flight, whatever the size of the tree.
+    const WINDOW_KIB: u64 = 4 << 10;
     support::skip::uses("python");
     let bench = Bench::of(Kind::Zkfast, &Settings::with(&["forceSync=no"]));
     let mut app = bench.server.client(SESSION_MS);
@@ -281,8 +283,9 @@ fn walks_need_little_more_memory_than_the_widest_list() {
     for (words, output) in [("du -d 0 /queues", "0\t300004\t/queues\n"), ("deleteall /queues", "")] {
         let (peak_kib, printed) = with_peak_kib(&bench, words);
         assert_eq!(printed, output);
+        println!("{words}: {} KiB more than for a small tree", peak_kib.saturating_sub(idle_kib));
         assert!(
-            peak_kib < idle_kib + 5 * NAMES_KIB / 2,
+            peak_kib < idle_kib + 5 * NAMES_KIB / 2 + WINDOW_KIB,
             "{words}: {peak_kib} KiB, and {idle_kib} for a small tree"
         );
     }
