@@ -8,7 +8,7 @@
 //! | The process beside the tree has grown by more than the slack. | once a second, unless memory is short |
 //! | Memory is short: the process has reached 75 % of its limit. | for 5 % of the time |
 //! | The tree has lost 1/8 of its size, and that is freed. | twice: a reader may delay a part of it |
-//! | The writes have stopped for 1 s. | once for each 16 MiB of writes |
+//! | The writes have stopped for 1 s. | once for each 16 MiB that was written or freed |
 //! | A pass of [compaction](super::compaction) has ended. | |
 //!
 //! This file also decides when the [`MemoryGauge`] measures. Each measurement goes to compaction and to the
@@ -36,7 +36,7 @@ const STEPS_PER_TURN: usize = 1024;
 /// Steps of [`Tree::reclaim`] before memory is returned. They take a few milliseconds.
 const STEPS_BEFORE_RETURN: usize = 32 * STEPS_PER_TURN;
 
-/// The freed bytes assumed for each step. A closeSession is short, but can free any number of znodes.
+/// The least freed bytes assumed for each step. ACLs and the paths of ephemerals are outside the heap.
 const STEP_BYTES: u64 = 100;
 
 /// If more old versions wait to be freed, a busy pipeline frees some in each turn. Fewer are ever in flight.
@@ -66,8 +66,9 @@ const BRAKED_MEASURE_MS: u64 = 20;
 #[derive(Debug, Default)]
 pub(in crate::pipeline) struct Reclaimer {
     next_idle_work_ms: u64,
-    /// The applied bytes at the last idle turn.
+    /// The applied bytes, and the used bytes of the tree's heap, at the last idle turn.
     applied_bytes: u64,
+    heap_bytes: u64,
     /// When a transaction was last applied or a version freed, and their bytes since the writes last stopped.
     active_ms: u64,
     freed_bytes: u64,
@@ -258,8 +259,11 @@ impl Reclaimer {
             return false;
         }
         let steps = tree.reclaim(STEPS_PER_TURN);
+        // A delete is short, but frees a whole value. After a reader, that may happen much later.
+        let heap_bytes = tree.heap_usage().used_bytes;
+        let shrinkage = std::mem::replace(&mut self.heap_bytes, heap_bytes).saturating_sub(heap_bytes);
         let bytes = applied_bytes - std::mem::replace(&mut self.applied_bytes, applied_bytes)
-            + steps as u64 * STEP_BYTES;
+            + shrinkage.max(steps as u64 * STEP_BYTES);
         self.freed_bytes += bytes;
         // Unused ACLs are scattered among the used ones, so a busy turn can free far fewer than its steps.
         if steps >= STEPS_PER_TURN / 16 {
@@ -303,7 +307,8 @@ fn return_memory(tree: &mut Tree, is_all_applied: bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pipeline::tests::fixture::{author, write_record, zxid};
+    use crate::pipeline::tests::fixture::{author, record, write_record, zxid};
+    use zkfast_wire::{Request, SessionId, request::SetDataRequest};
 
     /// Danger: the versions that a reader has held stay in memory until the next transaction, or are freed in
     /// one long turn.
@@ -324,5 +329,32 @@ mod tests {
             (0..WRITES).take_while(|_| reclaimer.free_when_idle(&mut tree, 0, true, IDLE_RETRY_MS)).count();
         assert!(turns >= WRITES / STEPS_PER_TURN - 1, "{turns} turns");
         assert_eq!(tree.waiting_count(), 0);
+    }
+
+    /// Danger: values that were removed during a slow snapshot stay in the process for ever.
+    #[test]
+    fn values_that_a_reader_has_held_are_returned_after_it() {
+        const VALUES: u32 = 200;
+        let (mut tree, mut reclaimer, mut now_ms) = (author(), Reclaimer::default(), 0);
+        let set_all = |tree: &mut Tree, round: u32, data: &[u8]| {
+            for number in 1..=VALUES {
+                let set = SetDataRequest { path: format!("/{number}").into(), data: Some(data), version: -1 };
+                record(tree, zxid(round * VALUES + number), SessionId(9), &Request::SetData(set));
+            }
+        };
+        let mut returns_when_idle = |tree: &mut Tree| {
+            for _ in 0..10 {
+                now_ms += NO_WRITES_MS;
+                reclaimer.free_when_idle(tree, 0, true, now_ms);
+            }
+            std::mem::take(&mut reclaimer.have_writes_stopped)
+        };
+        (1..=VALUES).for_each(|number| _ = write_record(&mut tree, zxid(number), &number.to_string()));
+        set_all(&mut tree, 1, &vec![7; 100_000]);
+        let reader = tree.reader();
+        set_all(&mut tree, 2, b"");
+        assert!(!returns_when_idle(&mut tree), "the reader needs them");
+        drop(reader);
+        assert!(returns_when_idle(&mut tree));
     }
 }

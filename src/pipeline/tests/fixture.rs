@@ -94,7 +94,13 @@ pub(in crate::pipeline) fn author() -> Tree {
     Tree::new(TreeConfig { local_sessions: true, ..TreeConfig::default() })
 }
 
-fn record(author: &mut Tree, zxid: Zxid, session: SessionId, request: &Request<'_>) -> Bytes {
+/// The record of `request`, which `author` has applied afterwards.
+pub(in crate::pipeline) fn record(
+    author: &mut Tree,
+    zxid: Zxid,
+    session: SessionId,
+    request: &Request<'_>,
+) -> Bytes {
     let op = request.op();
     let write = WriteRequest { session, cxid: 1, zxid, time_ms: 1, op, request, identities: &[] };
     let mut record = BytesMut::new();

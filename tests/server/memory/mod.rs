@@ -262,7 +262,8 @@ fn idle_server_returns_the_memory_of_deleted_znodes() {
     let (server, mut client) = start("16g");
     create_many(&mut client, 20_000, 10_000);
     let before = server.resident_kib();
-    let delete = |number| client::path_version(&format!("/n{number}"), -1);
-    pipeline(&mut client, (OpCode::Delete, ErrorCode::OK), 2000, delete);
+    // One transaction, because a snapshot among the deletes would split them into two small amounts.
+    let delete = |number| (OpCode::Delete, client::path_version(&format!("/n{number}"), -1));
+    client.call(OpCode::Multi, &client::multi(&Vec::from_iter((0..2000).map(delete)))).expect("deletes");
     await_that("the memory is returned", || server.resident_kib() + (10 << 10) < before);
 }
