@@ -42,6 +42,9 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 const UPKEEP_READS_MAX: usize = 64;
 /// The most memory for the names of one parent that [`crate::ChildNames`] holds at a time.
 const PAGE_BYTES_MAX: usize = 128 << 20;
+/// The most memory with which a walk reads ahead. Only deep trees need it: each level takes a round trip, so
+/// many branches must be read side by side.
+const READ_AHEAD_BYTES_MAX: usize = 128 << 20;
 /// The flags of the create modes that append a sequence number: persistent, ephemeral and TTL.
 const SEQUENTIAL_FLAGS: [i32; 3] = [2, 3, 6];
 
@@ -91,6 +94,8 @@ pub struct Client {
     pub(crate) keeper_features: Option<Features>,
     /// The memory for one page of the names of a znode's children.
     pub(crate) page_bytes: usize,
+    /// The memory for the nodes that a walk has read and not visited.
+    pub(crate) read_ahead_bytes: usize,
 }
 
 impl Client {
@@ -111,6 +116,7 @@ impl Client {
             handshake_at: now,
             keeper_features: None,
             page_bytes: PAGE_BYTES_MAX,
+            read_ahead_bytes: READ_AHEAD_BYTES_MAX,
         }
     }
 
@@ -164,9 +170,11 @@ impl Client {
         self.session.options.reply_timeout = Some(reply_timeout);
     }
 
-    /// Lowers the memory for the names of one parent that [`crate::ChildNames`] holds at a time.
+    /// Lowers the memory for the names of one parent that [`crate::ChildNames`] holds at a time. A walk
+    /// reads ahead with at most a quarter of `bytes`.
     pub fn set_page_bytes(&mut self, bytes: usize) {
         self.page_bytes = bytes.min(PAGE_BYTES_MAX);
+        self.read_ahead_bytes = (bytes / 4).min(READ_AHEAD_BYTES_MAX);
     }
 
     /// Requests the children of `path` that sort after the name `after`, as many as fit into a page.

@@ -45,6 +45,8 @@ struct Task {
 struct Round {
     /// The memory for all nodes that are read and not visited.
     budget_bytes: usize,
+    /// The planned length of the replies, which the server must hold. They may turn out twice as long.
+    reply_bytes_max: usize,
     /// The node that is visited next. It is read whatever its size is, and counts for no memory.
     next: Option<NodeId>,
     /// The tasks in the order of the visits, each with the memory that its node held before the round.
@@ -105,7 +107,8 @@ impl WalkWindow {
     /// Does the first tasks. The very first is always done, so each call brings the next visit closer.
     pub(super) fn read_round(&mut self, client: &mut Client) {
         let began = Instant::now();
-        let mut round = Round { budget_bytes: client.page_bytes / 4, ..Round::default() };
+        let reply_bytes_max = (client.page_bytes / 16).max(SHARE_BYTES_MIN);
+        let mut round = Round { budget_bytes: client.read_ahead_bytes, reply_bytes_max, ..Round::default() };
         while round.used < self.window && self.plan_first_task(&mut round) {}
         assert!(round.next.is_some());
         self.exchange(&mut round, client);
@@ -145,7 +148,7 @@ impl WalkWindow {
         let due = due.into_iter().flatten();
         if !is_next {
             let bytes = due.clone().map(|(_, bytes)| bytes).fold(0, usize::saturating_add);
-            if bytes > room_bytes {
+            if bytes > room_bytes.min(round.reply_bytes_max - round.expected_bytes) {
                 return false;
             }
             round.expected_bytes += bytes;
@@ -182,15 +185,18 @@ impl WalkWindow {
                 break;
             }
         }
+        let mut room_bytes = 2 * round.reply_bytes_max;
         for (task, part, pending) in pending {
             let reply = client.wait(pending);
             let Some(node) = &mut self.slots[task.id.0] else { continue };
             if round.next != Some(task.id) && part != NodeRequest::SetAcl {
                 let bytes = reply.as_ref().map_or(0, |response| response.body.len());
-                if bytes > 0 && self.held_bytes + bytes > task.later_bytes + 2 * round.share_bytes(task) {
+                let limit_bytes = task.later_bytes + 2 * round.share_bytes(task);
+                if bytes > room_bytes.min(limit_bytes.saturating_sub(self.held_bytes)) {
                     node.postpone(part, bytes);
                     continue;
                 }
+                room_bytes -= bytes;
                 node.held_bytes += bytes;
                 self.held_bytes += bytes;
             }

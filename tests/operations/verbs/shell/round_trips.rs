@@ -138,6 +138,20 @@ fn deep_tree_needs_one_round_trip_for_each_level() {
     check(&Vec::from_iter(["/t".to_owned()].into_iter().chain((0..20).flat_map(chain))), LEVELS + 30);
 }
 
+/// Danger: the walk's memory holds only a few of the branches, and each few take a round trip for each level.
+#[test]
+fn large_deep_tree_is_read_with_its_branches_side_by_side() {
+    const LEVELS: usize = 40;
+    let chain = |number| (0..LEVELS).map(move |level| format!("/t/{number:03000}{}", "/x".repeat(level)));
+    let paths = Vec::from_iter(["/t".to_owned()].into_iter().chain((0..150).flat_map(chain)));
+    let bench = bench_with_extensions(false);
+    create_all(&bench, &paths);
+    let (ran, count) = run_relayed(&bench, "du -d 0 /t", |_| {});
+    assert_eq!(ran.ok(), format!("{}\t{}\t/t\n", 5 * paths.len(), paths.len()));
+    println!("{count}");
+    assert!(count <= LEVELS + 25, "{count}");
+}
+
 /// Danger: `find -delete` waits for each small batch.
 #[test]
 fn find_deletes_with_several_batches_in_flight() {
