@@ -32,7 +32,7 @@ const BATCH: usize = 64;
 const BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// The most multis in flight. Their number doubles from 1, so that an early Ctrl-C finds little deleted.
-const BATCHES_MAX: usize = 16;
+const BATCHES_MAX: usize = 64;
 
 /// The longest pause after the multis in flight.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
