@@ -23,6 +23,7 @@ use std::{
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     mem,
     ops::RangeInclusive,
+    rc::Rc,
 };
 use zkfast_client::path::{relative, split};
 use zkfast_wire::{SessionId, Txn, TxnHeader, Zxid};
@@ -64,8 +65,8 @@ pub struct HistoryLine {
     pub path: String,
     /// The line covers several descendants of `path`, but not `path` itself.
     pub is_children: bool,
-    /// The paths of its first znodes within the listed subtree.
-    pub samples: BTreeSet<String>,
+    /// The paths of its first znodes within the listed subtree. A group shares them with its first line.
+    pub samples: Rc<BTreeSet<String>>,
     pub count: u64,
     /// The zxid and the time of its first and its last transaction.
     pub first: (Zxid, i64),
@@ -112,11 +113,23 @@ impl HistoryLine {
         self.action = if self.action == other.action { self.action } else { "multi" };
         self.kind = self.kind.filter(|_| self.kind == other.kind);
         self.sessions.extend(&other.sessions);
-        self.samples.extend(other.samples.iter().take(SAMPLES_MAX - self.samples.len()).cloned());
+        for sample in other.samples.iter().take(SAMPLES_MAX - self.samples.len()) {
+            Rc::make_mut(&mut self.samples).insert(sample.clone());
+        }
         (self.first, self.last) = (self.first.min(other.first), self.last.max(other.last));
         self.order = self.order.min(other.order);
         self.count += other.count;
         self.is_ephemeral &= other.is_ephemeral;
+    }
+
+    /// As [`Self::absorb`], for one delete. It takes over the samples, or each level of a deep subtree would
+    /// copy them.
+    fn absorb_descendants(&mut self, mut below: Self) {
+        mem::swap(&mut self.samples, &mut below.samples);
+        if self.samples.len() + below.samples.len() > SAMPLES_MAX {
+            Rc::make_mut(&mut self.samples).pop_last();
+        }
+        self.absorb(&below);
     }
 }
 
@@ -195,10 +208,11 @@ impl OpenRuns {
         let shared_depth = |parent: &str| {
             parent.split('/').zip(root.split('/')).skip(1).take_while(|(own, other)| own == other).count()
         };
-        let parents = Vec::from_iter(older.iter().map(|(parent, _)| (&**parent, shared_depth(parent))));
-        let keys =
-            |depth: usize| parents.iter().map(move |&(parent, shared)| ancestor(parent, depth.max(shared)));
-        let deepest = parents.iter().map(|(parent, _)| parent.matches('/').count()).max().unwrap_or(0);
+        let parents = Vec::from_iter(older.iter().map(|(parent, _)| (lineage(parent), shared_depth(parent))));
+        let keys = |depth: usize| {
+            parents.iter().map(move |(paths, shared)| paths[depth.max(*shared).min(paths.len() - 1)])
+        };
+        let deepest = parents.iter().map(|(paths, _)| paths.len() - 1).max().unwrap_or(0);
         let depth = Vec::from_iter(1..=deepest)
             .partition_point(|depth| BTreeSet::from_iter(keys(*depth)).len() <= LISTED_MAX);
         let keys = Vec::from_iter(keys(depth).map(str::to_owned));
@@ -222,9 +236,10 @@ impl OpenRuns {
     }
 }
 
-/// The first `depth` names of `path`.
-fn ancestor(path: &str, depth: usize) -> &str {
-    path.match_indices('/').nth(depth).map_or(path, |(end, _)| &path[..end.max(1)])
+/// The paths from the root to `path`, by depth.
+fn lineage(path: &str) -> Vec<&str> {
+    let ancestors = memchr::memchr_iter(b'/', path.as_bytes()).map(|end| &path[..end.max(1)]);
+    ancestors.chain([path]).collect()
 }
 
 /// A set of sessions. A server numbers its sessions in order, so a bit for each takes little memory.
@@ -369,7 +384,7 @@ impl ChangeList {
             sessions: [session].into(),
             path: path.to_owned(),
             is_children: false,
-            samples: BTreeSet::from_iter(is_listed.then(|| path.to_owned())),
+            samples: Rc::new(BTreeSet::from_iter(is_listed.then(|| path.to_owned()))),
             count: 1,
             first: at,
             last: at,
@@ -378,8 +393,10 @@ impl ChangeList {
             has_descendants: false,
         };
         let open = self.open.entry((session, kind)).or_default();
-        if kind == DELETE {
-            open.runs.remove(path).iter().for_each(|run| change.absorb(&run.sum));
+        if kind == DELETE
+            && let Some(below) = open.runs.remove(path).map(|run| run.sum)
+        {
+            change.absorb_descendants(below);
         }
         if is_listed {
             open.remember(PathHash::of(path), path == self.root);
