@@ -456,12 +456,13 @@ fn assert_invariants(znodes: &[PlannedZnode<'_>]) {
 }
 
 fn conclude(znodes: Vec<PlannedZnode<'_>>) -> UndoPlan<'_> {
-    let mut plan = UndoPlan { entries: Vec::with_capacity(znodes.len()), ephemerals: 0 };
-    for PlannedZnode { inverse, live, mut entry, .. } in znodes {
+    let mut ephemerals = 0;
+    let entries = znodes.into_iter().map(|PlannedZnode { inverse, live, mut entry, .. }| {
         let was_ephemeral = inverse.target.as_ref().is_some_and(|target| target.mode.is_none());
-        plan.ephemerals += u64::from(was_ephemeral && live == LiveZnode::Missing);
+        ephemerals += u64::from(was_ephemeral && live == LiveZnode::Missing);
         entry.overwrites = inverse.is_overwritten && entry.write.change != NodeChange::NONE;
-        plan.entries.push(entry);
-    }
-    plan
+        entry
+    });
+    // `collect` reuses the memory of `znodes`.
+    UndoPlan { entries: entries.collect(), ephemerals }
 }
