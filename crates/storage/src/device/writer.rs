@@ -144,9 +144,10 @@ impl Writer {
         Ok(Self { shared, thread: Some(thread), due: None })
     }
 
-    /// Whether the last writes were fast enough for the caller to wait for the next one.
+    /// Whether the last writes were fast enough for the caller to wait for the next one. A single slow write
+    /// happens on any shared disk, and says little about the next.
     pub(crate) fn is_fast(&self) -> bool {
-        self.shared.slow_writes.load(Ordering::Relaxed) == 0
+        self.shared.slow_writes.load(Ordering::Relaxed).count_ones() <= 1
     }
 
     /// Passes a write to the log thread.
@@ -293,6 +294,28 @@ mod tests {
             };
             assert_eq!((outcome.unwrap(), job.offset), (8192, round * 8192));
             assert!(writer.take().is_none());
+        }
+    }
+
+    /// Danger: one slow write makes the next 16 cost two more wake-ups each, or a slow disk blocks the pipeline.
+    #[test]
+    fn disk_counts_as_slow_from_its_second_slow_write() {
+        #[derive(Debug)]
+        struct SlowDisk;
+        impl BlockingWrite for SlowDisk {
+            fn write(&mut self, write: &LogWrite) -> io::Result<usize> {
+                // Sleeps in place of the disk.
+                std::thread::sleep(2 * FAST_WRITE);
+                Ok(write.length)
+            }
+        }
+        let (_directory, file, _, wake) = writer();
+        let mut writer = Writer::start(wake, Some(Box::new(SlowDisk))).unwrap();
+        for is_fast in [true, false] {
+            writer.submit(job(&file, 0));
+            writer.wait();
+            assert!(writer.take().is_some());
+            assert_eq!(writer.is_fast(), is_fast);
         }
     }
 
