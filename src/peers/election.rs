@@ -286,6 +286,10 @@ impl ElectionPort {
         }
     }
 
+    pub(super) const fn has_unsent(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
     pub(super) fn flush(&mut self, context: &mut LinkContext) {
         for id in std::mem::take(&mut self.dirty) {
             let Some(peer) = self.peers.get_mut(&id) else { continue };

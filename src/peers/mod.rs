@@ -82,13 +82,8 @@ use zkfast_tls::quorum::port::Port;
 use zkfast_wire::{Notification, Packet, ServerId, Zxid, quorum as wire};
 use zkfast_zab::{CONNECT_ROUND_TRIPS, Event, LinkId};
 
-/// A poll this soon after the previous one is skipped, but never twice in a row. It nearly always belongs to a turn that finds no
-/// more work, and such polls are half of all wait system calls. The following sleep ends at once if a socket is ready.
-const POLL_INTERVAL_MIN: Duration = Duration::from_micros(50);
-
-/// How long dials, listeners and lookups are deferred while only packets and the doorbell end the sleeps.
-/// Those are latency-sensitive; a later turn can do the deferred work.
-const DEFERRAL_MAX: Duration = Duration::from_millis(1);
+/// Dials, listeners and lookups are advanced at their deadlines, after their events, and at least this often.
+const ADVANCE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Every connection between this server and the others.
 pub struct Links {
@@ -101,8 +96,10 @@ pub struct Links {
     callers: QuorumCallers,
     /// `None` unless probes are enabled.
     prober: Option<Prober>,
-    skipped_last_poll: bool,
-    advanced_at: Instant,
+    /// The next deadline of a dial, a listener, a caller or a probe, as of the last advance.
+    deadline: Option<Instant>,
+    /// When they are advanced next. `None` after a change to any of them: then it is due now.
+    advance_at: Option<Instant>,
     /// `observerMasterPort`.
     observer_port: Option<u16>,
     voters: Vec<ServerId>,
@@ -140,8 +137,8 @@ impl Links {
             quorum: QuorumPort::default(),
             callers: QuorumCallers::default(),
             prober: None,
-            skipped_last_poll: false,
-            advanced_at: Instant::now(),
+            deadline: None,
+            advance_at: None,
             observer_port: None,
             voters: Vec::new(),
             leads: false,
@@ -184,6 +181,7 @@ impl Links {
     /// which may be on the same host. A leader without followers does listen, because Apache's observers dial
     /// no other port. These listeners are the last of the list.
     fn listen_for_observers(&mut self) {
+        self.advance_at = None;
         let Some(port) = self.observer_port else { return };
         let has_followers = self.leads && self.voters.len() > 1;
         if has_followers || !self.voters.contains(&self.context.options.me) {
@@ -203,7 +201,7 @@ impl Links {
     }
 
     fn dial_at(&mut self, server: ServerId, observer_port: Option<u16>, connect_limit: Duration) {
-        self.context.now = Instant::now();
+        (self.context.now, self.advance_at) = (Instant::now(), None);
         let connect_limit =
             connect_limit + CONNECT_ROUND_TRIPS * self.election.round_trip(server).unwrap_or_default();
         self.quorum.dial(server, observer_port, connect_limit, &mut self.context);
@@ -244,11 +242,12 @@ impl Links {
 
     fn handle_ready(&mut self) -> Result<(), LinkError> {
         self.context.now = Instant::now();
-        let mut has_only_urgent_work = !self.context.poller.ready.is_empty();
         for index in 0..self.context.poller.ready.len() {
             let ready = self.context.poller.ready[index];
             let Some(owner) = self.context.owner_of(ready.token) else { continue };
-            has_only_urgent_work &= matches!(owner, SocketOwner::Doorbell | SocketOwner::Link(_));
+            if !matches!(owner, SocketOwner::Doorbell | SocketOwner::Link(_)) {
+                self.advance_at = None;
+            }
             let context = &mut self.context;
             match owner {
                 SocketOwner::Doorbell => {}
@@ -270,15 +269,15 @@ impl Links {
             }
         }
         self.context.poller.ready.clear();
-        if has_only_urgent_work && self.context.now < self.advanced_at + DEFERRAL_MAX {
+        if self.advance_at.is_some_and(|at| self.context.now < at) {
             return Ok(());
         }
         self.advance()
     }
 
     /// Advances lookups, dials, probes and listeners.
+    #[cold]
     fn advance(&mut self) -> Result<(), LinkError> {
-        self.advanced_at = self.context.now;
         for (host, found) in self.context.lookups.take_finished(|host| {
             self.context.options.addresses.values().flatten().any(|address| address.host == host)
         }) {
@@ -300,6 +299,8 @@ impl Links {
         }
         start_listening(&mut self.listeners, &mut self.context)?;
         self.notify_if_listening();
+        self.deadline = self.next_deadline();
+        self.advance_at = self.deadline.into_iter().chain([self.context.now + ADVANCE_INTERVAL]).min();
         Ok(())
     }
 
@@ -374,6 +375,7 @@ impl Links {
         let has_new_addresses = self.context.options.addresses[&me] != own;
         self.context.options.addresses = addresses;
         self.election.configure(&self.context);
+        self.advance_at = None;
         if has_new_addresses {
             // A running server must not exit because of a mistaken reconfig: it can still receive the correction as a learner.
             self.context.options.bind_tries_max = 0;
@@ -410,14 +412,9 @@ impl PeerLinks for Links {
     }
 
     fn sleep(&mut self, limit: Duration) -> Result<(), LinkError> {
-        self.skipped_last_poll =
-            limit.is_zero() && !self.skipped_last_poll && self.context.now.elapsed() < POLL_INTERVAL_MIN;
-        if self.skipped_last_poll {
-            return Ok(());
-        }
         let mut limit = if self.context.events.is_empty() { limit } else { Duration::ZERO };
         if !limit.is_zero()
-            && let Some(at) = self.next_deadline()
+            && let Some(at) = if self.advance_at.is_some() { self.deadline } else { self.next_deadline() }
         {
             limit = limit.min(at.saturating_duration_since(Instant::now()));
         }
@@ -466,7 +463,7 @@ impl PeerLinks for Links {
     }
 
     fn notify(&mut self, to: ServerId, notification: Notification) {
-        self.context.now = Instant::now();
+        (self.context.now, self.advance_at) = (Instant::now(), None);
         if to == self.context.options.me {
             self.context.events.push(Event::Notification { from: to, notification });
         } else {
@@ -524,7 +521,10 @@ impl PeerLinks for Links {
     }
 
     fn flush(&mut self) {
-        self.election.flush(&mut self.context);
+        if self.election.has_unsent() {
+            self.election.flush(&mut self.context);
+            self.advance_at = None;
+        }
         self.quorum.flush(&mut self.context);
         if self.observer_port.is_some() {
             self.quorum.pace_observers(&mut self.context);

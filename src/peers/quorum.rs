@@ -431,7 +431,14 @@ impl QuorumPort {
     }
 
     /// Writes what waits: one call for each link.
+    #[inline]
     pub(super) fn flush(&mut self, context: &mut LinkContext) {
+        if !self.dirty.is_empty() || !self.overflowed.is_empty() {
+            self.flush_dirty(context);
+        }
+    }
+
+    fn flush_dirty(&mut self, context: &mut LinkContext) {
         let mut dirty = std::mem::take(&mut self.dirty);
         if let Some(at) = dirty.iter().position(|id| Some(*id) == self.requester) {
             dirty.swap(0, at);

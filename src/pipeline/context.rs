@@ -25,8 +25,9 @@ pub(super) struct TurnContext {
     pub(super) memory: Arc<SharedFacts>,
     /// The record of closed connections and ended sessions.
     pub(super) departures: Arc<Departures>,
-    /// The server's clock at the start of this turn, milliseconds.
+    /// The server's clock at the start of this turn.
     pub(super) now_ms: u64,
+    pub(super) now_ns: u64,
     /// The wall clock at the start of this turn, milliseconds since 1970.
     pub(super) wall_ms: i64,
     pub(super) registry: Arc<MetricsRegistry>,
@@ -56,6 +57,7 @@ impl TurnContext {
             memory: Arc::clone(registry.memory_facts()),
             departures,
             now_ms: clock.now_ms(),
+            now_ns: clock.now_ns(),
             wall_ms: clock.wall_ms(),
             registry,
             is_member: false,
@@ -73,7 +75,8 @@ impl TurnContext {
 
     pub(super) fn read_clocks(&mut self) {
         self.wall_ms = self.clock.wall_ms();
-        self.now_ms = self.clock.now_ms();
+        self.now_ns = self.clock.now_ns();
+        self.now_ms = Clock::ms_of(self.now_ns);
     }
 
     /// The memory that the writes missed by a paused server may use beyond their fixed limit: half of the

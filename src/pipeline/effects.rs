@@ -156,10 +156,10 @@ impl<F: LogDisk> Pipeline<F> {
             (effect @ Effect::SaveEpoch { .. }, Some(peers)) => {
                 // Send the packets first, so that the other servers write their epochs in parallel.
                 peers.links.flush();
-                let begun_ms = context.clock.now_ms();
+                let begun_ns = context.clock.now_ns();
                 peers.carry_out(owners, effect);
                 // The wait for an epoch file is not reported as a pause.
-                schedule.meter.skip(owners.context.clock.now_ms() - begun_ms);
+                schedule.meter.skip(owners.context.clock.now_ns() - begun_ns);
             }
             (Effect::Serve { service, epoch }, Some(peers)) => {
                 // Publish the role before the first client is served.

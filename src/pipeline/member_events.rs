@@ -118,7 +118,7 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Delivers a tick to `zab` if one is due, and runs the periodic checks.
     fn tick_node(&mut self) {
-        let now_ms = self.owners.context.clock.now_ms();
+        let now_ms = self.owners.context.now_ms;
         if !self.with_peers(|peers, _, _| now_ms >= peers.next_tick_ms()) {
             return;
         }
@@ -218,6 +218,10 @@ impl<F: LogDisk> Pipeline<F> {
         let applied_bytes_max = store.state.applied_bytes + context.budget.in_flight_bytes() as u64;
         let mut received = peers.receive();
         let has_events = !received.is_empty();
+        if !has_events && !store.replication.has_work() {
+            peers.reuse(received);
+            return false;
+        }
         let mut events = received.drain(..);
         while self.owners.store.state.applied_bytes < applied_bytes_max
             && let Some(mut event) = events.next()
@@ -243,8 +247,11 @@ impl<F: LogDisk> Pipeline<F> {
                 self.apply_committed();
             }
         }
-        let unhandled = Vec::from_iter(events);
-        received.extend(unhandled);
+        if events.len() > 0 {
+            received = Vec::from_iter(events);
+        } else {
+            drop(events);
+        }
         self.apply_committed();
         // Applying may have queued a sync for the leader.
         self.deliver_queued();

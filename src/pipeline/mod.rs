@@ -5,8 +5,8 @@
 //!
 //! | layer | modules | may call |
 //! |---|---|---|
-//! | [`Pipeline`] | `turn`: the steps of a turn and a tick; `effects`, `member_events`, `repairs`: events and effects of `zab` | all below |
-//! | policy | `roles`: client requests; `peers`: the other servers; `integrity`, `handover`, `reaper` | the `owners` that they borrow |
+//! | [`Pipeline`] | `turn`: the steps of a turn and a tick; `sleep`, `idle`: the time between turns; `effects`, `member_events`, `repairs`: events and effects of `zab` | all below |
+//! | policy | `roles`: client requests; `peers`: the other servers; `integrity`, `handover`, `reaper`, `pacing` | the `owners` that they borrow |
 //! | groups | `store`: proposals; `served_clients`: replies | their own and borrowed owners |
 //! | owners | `log_writer`, `state`, `replication`, `fanout`, `sessions`, `local_sessions`, `admission`, `memory_guard`, `reconfig` | no other owner |
 //!
@@ -24,6 +24,7 @@ mod member_events;
 mod memory;
 mod options;
 mod owners;
+mod pacing;
 mod pause;
 mod peers;
 mod readiness;
@@ -32,6 +33,7 @@ mod replication;
 mod roles;
 mod sessions;
 mod setup;
+mod sleep;
 mod standby;
 mod store;
 #[cfg(test)]
@@ -52,12 +54,12 @@ pub(crate) use peers::{logged_time, store_committed, store_health};
 use replication::handover::Handover;
 use roles::ServingRole;
 pub use setup::{IntegrityOptions, MemberSetup, PipelineSetup};
+pub(crate) use sleep::WakeSource;
 pub(crate) use standby::PipelineThread;
 use std::sync::Arc;
 use store::{extremes::Extremes, file_watch::FileWatch, integrity::Integrity, reaper::Reaper};
 use turn::Schedule;
 pub use turn::Work;
-pub(crate) use turn::{SLEEP_MAX, WakeSource};
 use zkfast_config::MemoryBudget;
 use zkfast_storage::LogDevice;
 use zkfast_tree::Tree;

@@ -19,6 +19,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
 };
+use zkfast_config::keys::storage::FlushDelay;
 use zkfast_storage::{
     DataDirs, LogConfig, LogDevice, LogError, LogFailure, TxnLog, disk::Flusher, purge::PurgeMark,
     recovery::RecoveryOptions, snapshot::SnapshotOptions,
@@ -50,6 +51,8 @@ pub struct PipelineOptions {
     pub standalone_sync_limit_ticks: u64,
     /// `fsync.warningthresholdms`: a slower flush is logged and counted.
     pub flush_warning_ms: u32,
+    /// For how long flushes wait for more records.
+    pub flush_delay: FlushDelay,
     /// Whether the thread has a CPU of its own, and so may busy-poll briefly before it sleeps.
     pub busy_polls: bool,
     /// When containers and TTL nodes are deleted.

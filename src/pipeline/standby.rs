@@ -14,11 +14,7 @@
 use super::disk::log_writer::PAUSE_MS_MIN;
 use crate::{
     metrics::Doing,
-    pipeline::{
-        Pipeline,
-        options::StopFlag,
-        turn::{WakeSource, Work},
-    },
+    pipeline::{Pipeline, options::StopFlag, sleep::WakeSource, turn::Work},
     runtime::memory,
 };
 use std::{

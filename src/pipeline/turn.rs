@@ -15,9 +15,9 @@
 //!    work in parallel. Each flush takes all buffered records: group commit without a timer. The client cores
 //!    get the remaining answers.
 //!
-//! The next turn begins when that flush ends, so acknowledgements and commits leave at once. Without work,
-//! the thread sleeps until its eventfd (the **doorbell**) is signalled. If work is expected soon, it first
-//! busy-polls briefly ([`Expectation`]).
+//! The next turn begins when that flush ends, so acknowledgements and commits leave at once. If nothing else
+//! waits, that turn has only steps 1 and 6. A turn that leaves no work is followed by a [sleep](super::sleep),
+//! which a ready link ends at once. `flushDelay` [delays](super::pacing) step 5 and the flush.
 //!
 //! The disk operations of a role change (truncation, snapshot installation, epoch files) block the pipeline: no client
 //! is served then, and no other event may intervene. Helper threads receive a leader's snapshot and read the files for
@@ -28,34 +28,24 @@ use super::{
     disk::log_writer::PAUSE_MS_MIN,
     options::{LogDisk, StopFlag},
     owners::Owners,
+    pacing::{CATCH_UP, Pacer},
     pause::{Pause, PauseTimer},
     peers::{committed_to_store, store_committed},
     replication::admission::{GROUPED_BODY_BYTES_MAX, list_bytes, work_of},
     roles::ServingRole,
 };
 use crate::{
-    metrics::{Doing, activity::TurnMeter},
+    metrics::activity::TurnMeter,
     peers::PeerLinks,
-    runtime::{
-        expectation::{Expectation, POLL_NS_MAX},
-        lanes::{BellEnd, Sleeper},
-        stage_times::Milestone,
-        submission::Submission,
-    },
+    runtime::{expectation::Expectation, stage_times::Milestone, submission::Submission},
 };
 use std::time::{Duration, Instant};
-use zkfast_config::limits;
+use zkfast_config::{keys::storage::FlushDelay, limits};
 use zkfast_mutation::Mutation;
 use zkfast_storage::LogFailure;
 use zkfast_tree::{Tree, prefetch_bytes};
 use zkfast_wire::{OpCode, SessionId, Zxid};
-use zkfast_zab::{Event, ROLLOVER_MARGIN, SUSPENSION_MS_MAX};
-
-/// The longest sleep of the pipeline's thread, unless it is idle. It bounds how late a tick can be.
-pub(crate) const SLEEP_MAX: Duration = Duration::from_millis(50);
-
-/// The longest sleep while the pipeline waits for a reader. A reader does not signal its progress.
-const READER_POLL: Duration = Duration::from_millis(2);
+use zkfast_zab::{Event, ROLLOVER_MARGIN, Role, SUSPENSION_MS_MAX};
 
 /// How long a stopping member waits for requests in flight. Without a quorum they never complete.
 const STOP_TIMEOUT_MS: u64 = 1000;
@@ -66,31 +56,24 @@ const STOP_CORES_TIMEOUT: Duration = Duration::from_secs(1);
 /// The outcome of a turn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Work {
-    /// The turn had work, and there may be more.
+    /// The turn may have left work.
     Busy,
-    /// The turn had no work.
+    /// There is no more work until something arrives or is due.
     Idle,
     /// The server is stopping, and all requests in flight are answered.
     Stopped,
 }
 
-/// The source of the pipeline's wake-ups.
-pub(crate) enum WakeSource {
-    /// A standalone server waits only for its doorbell.
-    Alone(Sleeper),
-    /// A member of an ensemble waits for its links, too.
-    Member(BellEnd),
-}
-
 /// The scheduling state between turns. Times are milliseconds of the server's clock.
 #[derive(Default)]
 pub(super) struct Schedule {
-    next_tick_ms: u64,
+    pub(super) next_tick_ms: u64,
     /// Set during shutdown: a member's deadline for the requests in flight.
-    stop_by_ms: Option<u64>,
+    pub(super) stop_by_ms: Option<u64>,
     /// Whether this server was the leader, and hands over before it stops.
     hands_over: bool,
-    expectation: Expectation,
+    pub(super) expectation: Expectation,
+    pub(super) pacer: Pacer,
     pub(super) meter: TurnMeter,
     pause_timer: PauseTimer,
     /// The session of the last write. The pipeline busy-polls only while a single client writes.
@@ -159,10 +142,12 @@ impl<F: LogDisk> Pipeline<F> {
     /// # Errors
     /// If the log failed: the process must end, because nothing may be acknowledged any more.
     pub fn work(&mut self, stop: &StopFlag) -> Result<Work, LogFailure> {
-        let now_ms = self.owners.context.clock.now_ms();
-        self.owners.context.counters.activity.turn(now_ms);
+        let context = &mut self.owners.context;
+        context.read_clocks();
+        let now_ms = context.now_ms;
+        context.counters.activity.turn(now_ms);
         if let Some((gap_ms @ PAUSE_MS_MIN.., cpu_ms)) =
-            self.schedule.meter.note(now_ms, &self.owners.context.counters.turn_max_ms)
+            self.schedule.meter.note(context.now_ns, &context.counters.turn_max_ms)
         {
             log_pause(gap_ms, cpu_ms);
         }
@@ -170,6 +155,7 @@ impl<F: LogDisk> Pipeline<F> {
         if now_ms >= self.schedule.next_tick_ms {
             self.tick();
             self.schedule.next_tick_ms = now_ms + u64::from(self.owners.context.options.tick_ms);
+            self.owners.context.read_clocks();
         }
         if self.files.is_due(now_ms) {
             self.watch_files(now_ms);
@@ -183,13 +169,20 @@ impl<F: LogDisk> Pipeline<F> {
         if is_stopping && self.schedule.stop_by_ms.is_none() {
             self.begin_stop(now_ms);
         }
+        let durable = self.owners.log.durable();
+        let was_writing = self.is_writing();
         let is_busy = self.turn(!is_stopping)?;
         self.readiness.publish(&self.owners, &self.role, is_stopping);
         if is_stopping && self.is_stop_complete(now_ms) {
             return Ok(Work::Stopped);
         }
         let are_reads_paused = self.peers.as_ref().is_some_and(|peers| peers.are_reads_paused());
-        if is_busy && !are_reads_paused || self.owners.store.state.reclaim(&self.owners.context, now_ms) {
+        if is_busy && !are_reads_paused {
+            return Ok(Work::Busy);
+        }
+        // A new flush comes first, because this thread may have to write it.
+        let has_begun_flush = self.is_writing() && (!was_writing || self.owners.log.durable() != durable);
+        if !has_begun_flush && self.owners.store.state.reclaim(&self.owners.context, now_ms) {
             return Ok(Work::Busy);
         }
         self.owners.log.arm_wake(self.stalled_reader().is_none())?;
@@ -199,30 +192,56 @@ impl<F: LogDisk> Pipeline<F> {
         Ok(Work::Idle)
     }
 
-    /// Runs the steps in this file's header. Returns whether the turn had work, or has left some.
+    /// Runs the steps in this file's header. Returns whether the turn may have left work.
     fn turn(&mut self, takes_submissions: bool) -> Result<bool, LogFailure> {
-        self.owners.context.read_clocks();
-        let mut is_busy = self.commit_flushed()?;
+        let mut has_worked = self.commit_flushed()?;
         if Mutation::DiskAwaited.is_on() && self.is_writing() {
             return Ok(false);
         }
-        is_busy |= self.watch_readers();
-        if let Some(pause) = self.stalled_reader() {
-            self.wait_for_reader();
-            self.time_pause(Some(pause));
-            return Ok(false);
+        if has_worked && self.is_flush_the_only_work() {
+            self.time_pause(None);
+        } else {
+            has_worked |= self.watch_readers();
+            if let Some(pause) = self.stalled_reader() {
+                self.wait_for_reader();
+                self.time_pause(Some(pause));
+                return Ok(false);
+            }
+            has_worked |= self.serve_peers();
+            self.watch_limits();
+            has_worked |= self.order_writes(takes_submissions);
         }
-        is_busy |= self.serve_peers();
-        self.watch_limits();
-        is_busy |= self.order_writes(takes_submissions);
         self.send_and_log()?;
-        Ok(is_busy || self.owners.log.can_append_backlog())
+        Ok(has_worked && self.may_have_work_left() || self.owners.log.can_append_backlog())
+    }
+
+    /// Whether a turn that has committed a flush can leave out steps 2 to 5.
+    fn is_flush_the_only_work(&self) -> bool {
+        self.owners.log.is_all_durable()
+            && !self.peers.as_ref().is_some_and(|peers| peers.has_just_slept())
+            && !self.may_have_work_left()
+    }
+
+    /// Whether another turn could find work of which neither the doorbell nor a link would tell. During a
+    /// pause, a change of role or a stop, turns simply go on until one has no work.
+    #[inline]
+    fn may_have_work_left(&self) -> bool {
+        let has_requests = self.has_own_requests() || self.role.has_forwarded_requests();
+        has_requests && !self.is_round_delayed()
+            || !self.role.is_established()
+            || self.schedule.stop_by_ms.is_some()
+            || self.owners.store.replication.has_work()
+            || self.peers.as_ref().is_some_and(|peers| peers.has_unhandled_events())
+            || self.owners.clients.sessions.is_expiring()
+            || self.reaper.is_in_round()
+            || self.is_paused()
     }
 
     /// Turns a completed flush into commits, and sends the answers and packets that follow from it. Returns
     /// whether a flush had completed.
     fn commit_flushed(&mut self) -> Result<bool, LogFailure> {
-        let Some(zxid) = self.owners.log.poll(self.owners.context.now_ms)? else { return Ok(false) };
+        let Some(zxid) = self.owners.log.poll(&self.owners.context)? else { return Ok(false) };
+        self.schedule.pacer.note_flushed(self.role.is_leader(), self.owners.context.now_ns);
         if let Some(peers) = &mut self.peers {
             peers.latency.note_durable(&self.owners, &self.role, zxid);
         }
@@ -232,7 +251,7 @@ impl<F: LogDisk> Pipeline<F> {
         self.step(Event::Durable { epoch: self.owners.store.replication.node().epoch(), zxid });
         self.role.send_batch(&mut self.owners);
         // Otherwise these packets leave together with those of the waiting requests.
-        if !self.owners.clients.fanout.has_submissions() {
+        if !self.owners.clients.fanout.has_submissions() || self.is_round_delayed() {
             self.flush_links();
         }
         Ok(true)
@@ -278,8 +297,7 @@ impl<F: LogDisk> Pipeline<F> {
             has_work |= self.expire_sessions();
             has_work |= self.reap();
         }
-        has_work |= self.take_requests(takes_submissions);
-        has_work
+        has_work | (!self.is_round_delayed() && self.take_requests(takes_submissions))
     }
 
     /// Passes the output of this turn to the sockets, the log and the client cores, in that order.
@@ -347,23 +365,47 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Passes this turn's records to the disk.
     fn write_log(&mut self) -> Result<(), LogFailure> {
-        let Self { owners, role, peers, .. } = self;
-        owners.log.append_backlog();
-        owners.store.replication.trace_ordered(&owners.context, role.is_leader());
-        let Some(peers) = peers else { return owners.log.flush() };
-        if peers.batching.is_flush_due(owners) {
-            owners.log.flush()?;
+        self.owners.log.append_backlog();
+        let delay = self.flush_delay();
+        let Self { owners: Owners { context, log, store, .. }, role, peers, schedule, .. } = self;
+        store.replication.trace_ordered(context, role.is_leader());
+        let is_due = schedule.pacer.is_flush_due(delay, log.unflushed(), context.now_ns);
+        if is_due {
+            log.flush()?;
         }
-        let Owners { context, log, store, .. } = owners;
+        let Some(peers) = peers else { return Ok(()) };
         if role.is_leader() {
             let node = store.replication.node();
-            peers.slow_leader.time_disk([node.appended(), node.committed(), log.durable()], context.now_ms);
+            // The delay is not the disk's time.
+            let flushed = if is_due { node.appended() } else { log.durable() };
+            peers.slow_leader.time_disk([flushed, node.committed(), log.durable()], context.now_ms);
         }
         peers.history.trim(log.durable().min(store.state.last_applied()), context.budget.history_bytes());
         Ok(())
     }
 
+    /// The delay of the next flush. There is none while more than the clients' replies waits for it.
+    #[inline]
+    fn flush_delay(&self) -> FlushDelay {
+        let keys = self.owners.context.options.flush_delay;
+        if self.role.is_established() {
+            let is_awaited = || self.schedule.stop_by_ms.is_some() || self.is_paused();
+            let may_wait = keys.delay_ms > 0 && !self.owners.log.has_backlog() && !is_awaited();
+            return if may_wait { keys } else { FlushDelay::OFF };
+        }
+        let catches_up = matches!(
+            self.owners.store.replication.node().role(),
+            Role::Following { active: false, .. } | Role::Observing { active: false, .. }
+        );
+        if catches_up && !self.owners.log.has_backlog() { CATCH_UP } else { FlushDelay::OFF }
+    }
+
     // Requests
+
+    #[inline]
+    pub(super) const fn is_round_delayed(&self) -> bool {
+        self.schedule.pacer.delays_round(self.owners.context.now_ns)
+    }
 
     /// Why no request may be taken now. This server's own faults come first, because they also fill the
     /// role's queues.
@@ -400,7 +442,8 @@ impl<F: LogDisk> Pipeline<F> {
     }
 
     /// Whether requests of this server's clients wait to be taken.
-    fn has_own_requests(&self) -> bool {
+    #[inline]
+    pub(super) fn has_own_requests(&self) -> bool {
         !self.owners.clients.held.is_empty() || self.owners.clients.fanout.has_submissions()
     }
 
@@ -410,16 +453,31 @@ impl<F: LogDisk> Pipeline<F> {
         let mut has_work = is_own_first && takes_own && self.drain_submissions();
         has_work |= self.order_forwarded();
         has_work |= !is_own_first && takes_own && self.drain_submissions();
-        self.schedule.is_own_first ^= has_work && self.is_paused();
-        has_work
+        if !has_work {
+            return false;
+        }
+        self.schedule.is_own_first ^= self.is_paused();
+        if !self.has_own_requests() && !self.role.has_forwarded_requests() {
+            let Owners { context, store, .. } = &self.owners;
+            let in_flight = self.role.in_flight_count(store);
+            self.schedule.pacer.note_round(context.options.flush_delay, in_flight, context.now_ns);
+        }
+        true
     }
 
     /// Takes a bounded amount of work from each core's lane. Returns whether there was any.
     fn drain_submissions(&mut self) -> bool {
         self.roll_over();
+        if !self.has_own_requests() {
+            return false;
+        }
         let mut work_left = limits::SUBMITS_PER_TURN;
         // Requests held from the last epoch precede those in the lanes.
-        while work_left > 0 && !self.is_paused() && self.role.submit_held(&mut self.owners) {
+        while work_left > 0
+            && !self.owners.clients.held.is_empty()
+            && !self.is_paused()
+            && self.role.submit_held(&mut self.owners)
+        {
             self.finish_effects();
             work_left -= 1;
         }
@@ -504,9 +562,11 @@ impl<F: LogDisk> Pipeline<F> {
 
     /// Orders a bounded amount of the learners' requests. Returns whether there were any.
     fn order_forwarded(&mut self) -> bool {
-        let (mut work, group_max) = (0, self.group_work_max());
+        let mut work = 0;
         while work < limits::SUBMITS_PER_TURN
+            && self.role.has_forwarded_requests()
             && !self.is_paused()
+            && let group_max = self.group_work_max()
             && let ServingRole::Leader(leader) = &mut self.role
         {
             if let more @ 1.. = leader.batch_forwarded(&mut self.owners, group_max) {
@@ -611,88 +671,6 @@ impl<F: LogDisk> Pipeline<F> {
         if let Some(peers) = &mut self.peers {
             peers.links.flush();
             peers.pause_reads();
-        }
-    }
-
-    // Sleeping
-
-    /// The last check before sleeping: whether there is no work until the doorbell rings or the next tick is
-    /// due. A finished flush is ignored, because it always rings the doorbell, however early it ends.
-    pub fn may_sleep(&self, stop: &StopFlag) -> bool {
-        (!self.has_own_requests() || self.is_paused())
-            && !self.owners.clients.fanout.can_push_overflow()
-            && self.schedule.stop_by_ms.is_some() == stop.is_raised()
-    }
-
-    /// For how long the pipeline sleeps if nothing wakes it.
-    pub fn sleep_limit(&self) -> Duration {
-        let state = &self.owners.store.state;
-        if self.owners.clients.fanout.is_lagging
-            || state.awaits_helper()
-            || state.pause().is_some()
-            || state.reclaimer.brake().credit() == Some(0)
-        {
-            return READER_POLL;
-        }
-        let until = |at_ms: u64| {
-            let next_ms = at_ms.min(self.schedule.next_tick_ms);
-            Duration::from_millis(next_ms.saturating_sub(self.owners.context.clock.now_ms()))
-        };
-        match (&self.peers, self.idleness.wake_ms) {
-            (None, None) => SLEEP_MAX,
-            (None, Some(wake_ms)) => until(wake_ms),
-            (Some(peers), None) => until(peers.next_deadline_ms().min(peers.next_tick_ms())).min(SLEEP_MAX),
-            (Some(peers), Some(wake_ms)) => until(peers.next_deadline_ms().min(wake_ms)),
-        }
-    }
-
-    /// Sleeps until there is work, after busy-polling for it if that is expected soon.
-    pub(super) fn wait(&mut self, bell: &WakeSource, stop: &StopFlag) {
-        let context = &self.owners.context;
-        context.counters.activity.switch_to(Doing::Asleep);
-        if !context.options.busy_polls {
-            return self.sleep(bell, stop);
-        }
-        let clock = context.clock;
-        let begun_ns = clock.now_ns();
-        // A flush that a helper writes rings the doorbell when it is over, which polling would not notice.
-        if self.schedule.expectation.is_soon() && !self.is_writing() && self.polls_for_work(begun_ns, stop) {
-            return;
-        }
-        self.sleep(bell, stop);
-        self.schedule.expectation.slept(clock.now_ns() - begun_ns);
-    }
-
-    /// Busy-polls briefly. Returns whether work has arrived.
-    fn polls_for_work(&mut self, begun_ns: u64, stop: &StopFlag) -> bool {
-        while self.may_sleep(stop) {
-            if self.owners.context.clock.now_ns() - begun_ns >= POLL_NS_MAX {
-                self.schedule.expectation.poll_failed();
-                return false;
-            }
-            // Lets another thread use this CPU, such as a client on a small machine.
-            std::thread::yield_now();
-        }
-        true
-    }
-
-    fn sleep(&mut self, bell: &WakeSource, stop: &StopFlag) {
-        let bell = match bell {
-            WakeSource::Alone(sleeper) => {
-                // During a flush, a new write need not wake the thread: it could not reach the log any
-                // sooner. A member, in contrast, must send it to the other servers at once.
-                sleeper.set_dozing(self.is_writing() && !self.owners.log.is_starved());
-                return sleeper.sleep(self.sleep_limit(), || self.may_sleep(stop));
-            }
-            WakeSource::Member(bell) => bell,
-        };
-        if self.peers.as_mut().is_some_and(|peers| peers.sleep_if_paused()) {
-            return;
-        }
-        let limit = self.sleep_limit();
-        let asleep = bell.fall_asleep(|| self.may_sleep(stop));
-        if let (Some(_), Some(peers)) = (&asleep, &mut self.peers) {
-            peers.sleep(limit);
         }
     }
 

@@ -81,11 +81,28 @@ fn push_wakes_the_consumer_after_a_timeout() {
 fn lazy_push_wakes_the_consumer_after_a_doze() {
     let producer = |wiring: &Wiring| {
         wiring.push();
-        wiring.sender.ring_lazily(2);
+        wiring.sender.ring_lazily();
     };
     let consumer = |wiring: &Wiring| {
-        wiring.bell.set_dozing(true);
-        wiring.bell.set_dozing(false);
+        wiring.bell.doze_until(u32::MAX);
+        wiring.bell.doze_until(0);
+        wiring.sleeps_if_empty()
+    };
+    race(Wiring::new, producer, consumer, Wiring::check_woken);
+}
+
+/// A doze for a delayed round is followed by one for a flush, which fewer values end.
+fn lazy_pushes_end_a_lighter_doze() {
+    let producer = |wiring: &Wiring| {
+        for _ in 0..2 {
+            wiring.push();
+            wiring.sender.ring_lazily();
+        }
+    };
+    let consumer = |wiring: &Wiring| {
+        wiring.bell.doze_until(u32::MAX);
+        drop(wiring.bell.fall_asleep(|| true));
+        wiring.bell.doze_until(2);
         wiring.sleeps_if_empty()
     };
     race(Wiring::new, producer, consumer, Wiring::check_woken);
@@ -119,6 +136,7 @@ fn lanes_lose_no_wake_up() {
         cleared_flag_hides_no_push,
         push_wakes_the_consumer_after_a_timeout,
         lazy_push_wakes_the_consumer_after_a_doze,
+        lazy_pushes_end_a_lighter_doze,
         completion_wakes_a_waiting_consumer,
         complete_lane_has_what_another_core_has_seen,
     ];

@@ -1,8 +1,6 @@
 //! Reads the wall clock, and formats timestamps in UTC.
 
-use std::time::{SystemTime, UNIX_EPOCH};
 use time::{OffsetDateTime, PrimitiveDateTime};
-
 /// Converts milliseconds since 1970 to a date and time, clamped to the supported range of years.
 fn utc(ms: i64) -> OffsetDateTime {
     let end = if ms < 0 { PrimitiveDateTime::MIN } else { PrimitiveDateTime::MAX };
@@ -29,9 +27,8 @@ pub fn java_date(ms: i64) -> String {
 /// The wall clock in milliseconds since 1970. It may jump, so use it only for ctime, mtime and TTL.
 /// `WALL_CLOCK_MODULES` in `tests/project/tidy/rules.rs` lists the modules that may read it.
 pub fn wall_ms() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
+    time.tv_sec * 1000 + time.tv_nsec / 1_000_000
 }
 
 #[cfg(test)]

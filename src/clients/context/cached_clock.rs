@@ -39,9 +39,8 @@ impl CachedClock {
         self.now_ns
     }
 
-    /// The reading in milliseconds, plus 1 as in [`Clock::now_ms`], so that 0 can mean "never".
     pub(crate) fn now_ms(&self) -> u64 {
-        self.now_ns / 1_000_000 + 1
+        Clock::ms_of(self.now_ns)
     }
 
     #[cfg(test)]

@@ -4,9 +4,7 @@ use crate::runtime::{lanes::LaneSender, submission::Submission};
 use std::collections::VecDeque;
 use zkfast_config::limits;
 
-/// The number of short writes that wake a pipeline that waits for a log flush. Fewer are left for the end of
-/// the flush, because preparing them takes only microseconds.
-const WRITES_PER_WAKE: usize = 8;
+/// A write of up to this size need not wake a pipeline that dozes.
 const SHORT_WRITE_BYTES: usize = 1024;
 
 #[derive(Debug)]
@@ -15,7 +13,7 @@ pub(crate) struct Uplink {
     /// Empty unless the lane is full. No request starts then, so this holds at most one request and the
     /// core's own messages about its connections. The number of connections thus bounds it.
     overflow: VecDeque<Submission>,
-    /// The pipeline has work that cannot wait for the end of a flush.
+    /// The pipeline has work that cannot wait for the end of a doze.
     must_wake: bool,
     sent_since_wake: usize,
 }
@@ -65,7 +63,7 @@ impl Uplink {
         if std::mem::take(&mut self.must_wake) {
             self.lane.ring();
         } else if has_sent {
-            self.lane.ring_lazily(WRITES_PER_WAKE);
+            self.lane.ring_lazily();
         }
     }
 }

@@ -10,7 +10,7 @@
 use super::log_files::LogFiles;
 use crate::{
     metrics::PipelineCounters,
-    pipeline::{context::TurnContext, fatal::or_exit, options::LogDisk, pause::Pause},
+    pipeline::{context::TurnContext, fatal::or_exit, options::LogDisk, pacing::Unflushed, pause::Pause},
 };
 use bytes::Bytes;
 use std::{collections::VecDeque, os::fd::RawFd, sync::Arc};
@@ -155,14 +155,23 @@ impl<F: LogDisk> LogWriter<F> {
         self.is_held
     }
 
+    #[inline]
+    pub(in crate::pipeline) fn unflushed(&self) -> Unflushed {
+        Unflushed {
+            last: self.log.appended(),
+            records: self.log.pending_records(),
+            bytes: self.log.pending_bytes(),
+        }
+    }
+
     /// Starts a flush of the buffered records, if the log may start one.
     pub(in crate::pipeline) fn flush(&mut self) -> Result<(), LogFailure> {
         self.log.flush().map(drop)
     }
 
     /// The last record of a flush that has completed since the last call, if one has.
-    pub(in crate::pipeline) fn poll(&mut self, now_ms: u64) -> Result<Option<Zxid>, LogFailure> {
-        let gap_ms = now_ms - std::mem::replace(&mut self.polled_ms, now_ms);
+    pub(in crate::pipeline) fn poll(&mut self, context: &TurnContext) -> Result<Option<Zxid>, LogFailure> {
+        let gap_ms = context.now_ms - std::mem::replace(&mut self.polled_ms, context.now_ms);
         if gap_ms >= PAUSE_MS_MIN && self.log.is_in_flight() {
             self.paused_ms += gap_ms;
         }
@@ -181,7 +190,7 @@ impl<F: LogDisk> LogWriter<F> {
             );
         }
         // Start a large flush now, so that it runs while the finished one is applied.
-        if self.log.pending_bytes() >= FLUSHED_AHEAD_BYTES {
+        if self.log.pending_bytes() >= FLUSHED_AHEAD_BYTES && context.options.flush_delay.delay_ms == 0 {
             self.log.flush()?;
         }
         Ok(Some(flushed.through))

@@ -39,7 +39,7 @@ pub(in crate::pipeline) struct Heartbeats {
 }
 
 impl Heartbeats {
-    pub(super) const fn next_ms(&self) -> u64 {
+    pub(in crate::pipeline) const fn next_ms(&self) -> u64 {
         self.next_ms
     }
 

@@ -13,11 +13,9 @@
 //! | [`data_dir`], [`members_store`] | write the epochs and the membership |
 //! | [`failure`] | pauses a learner that has failed for a local reason |
 //! | [`slow_leader`] | detects a leader that is much slower than its followers |
-//! | [`batching`] | batches log writes during catch-up |
 //! | [`members`] | logs configuration conflicts |
 //! | [`status`], [`latency`] | metrics |
 
-mod batching;
 mod candidacy;
 mod capacity;
 mod data_dir;
@@ -47,7 +45,6 @@ use crate::{
     peers::{LinkError, PeerLinks},
     runtime::{background::BackgroundTasks, clock::Clock, lanes::Doorbell},
 };
-use batching::Batching;
 use capacity::Capacity;
 pub(super) use capacity::{Departure, Interception};
 use data_dir::DataDirWriter;
@@ -117,7 +114,6 @@ pub(super) struct Peers<L> {
     data_dir: DataDirWriter,
     proof: Proof,
     health: HealthWatch,
-    pub(super) batching: Batching,
     /// The newest vote for each server, if it waits for the disk ([`candidacy`]).
     withheld_votes: BTreeMap<ServerId, Notification>,
     capacity: Capacity,
@@ -185,7 +181,6 @@ impl<L: PeerLinks> Peers<L> {
             )),
             proof: Proof::new(BackgroundTasks::new(clock)),
             health: HealthWatch::default(),
-            batching: Batching::default(),
             withheld_votes: BTreeMap::new(),
             capacity: Capacity::default(),
             has_dialled: false,
@@ -207,7 +202,7 @@ impl<L: PeerLinks> Peers<L> {
         if !received.is_empty() {
             return received;
         }
-        // After a busy turn there was no sleep, so the links are polled without waiting.
+        // After a turn that left work there was no sleep, so the links are polled without waiting.
         if !std::mem::take(&mut self.polling.has_just_slept) {
             or_exit("the links cannot be waited for", self.links.sleep(Duration::ZERO));
         }
@@ -217,6 +212,15 @@ impl<L: PeerLinks> Peers<L> {
 
     pub(super) fn reuse(&mut self, unhandled: Vec<Event>) {
         self.polling.received = unhandled;
+    }
+
+    pub(super) const fn has_unhandled_events(&self) -> bool {
+        !self.polling.received.is_empty()
+    }
+
+    /// Whether a sleep has ended, and its ready links are not read yet.
+    pub(super) const fn has_just_slept(&self) -> bool {
+        self.polling.has_just_slept
     }
 
     /// Records metrics for an event and validates its transaction, as Apache's learners do. An invalid transaction
@@ -339,11 +343,6 @@ impl<L: PeerLinks> Peers<L> {
 
     pub(super) const fn set_next_tick(&mut self, at_ms: u64) {
         self.next_tick_ms = at_ms;
-    }
-
-    /// The time of the next heartbeat or delayed log write.
-    pub(super) fn next_deadline_ms(&self) -> u64 {
-        self.heartbeats.next_ms().min(self.batching.flush_at_ms.unwrap_or(u64::MAX))
     }
 
     /// Returns the delay of read-only mode in milliseconds, once this server has had no leader for that long.

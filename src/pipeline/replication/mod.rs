@@ -85,6 +85,11 @@ impl Replication {
         !self.effects.is_empty()
     }
 
+    /// Whether an effect, an event or a commit waits for the effect loop.
+    pub(super) fn has_work(&self) -> bool {
+        self.has_effects() || !self.queued.is_empty() || self.deferred_commit.is_some()
+    }
+
     pub(super) fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }

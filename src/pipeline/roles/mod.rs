@@ -122,11 +122,17 @@ impl ServingRole {
         }
     }
 
+    /// Whether a leader has requests of learners that are not ordered yet.
+    #[inline]
+    pub(super) fn has_forwarded_requests(&self) -> bool {
+        matches!(self, Self::Leader(leader) if leader.learners.requests.current().is_some())
+    }
+
     /// Whether the role holds requests that cannot advance during a pause. A learner's forwarded requests
     /// still advance, unless it has stopped reading from its leader.
     pub(super) fn has_paused_requests(&self, are_reads_paused: bool) -> bool {
         match self {
-            Self::Leader(leader) => leader.learners.requests.current().is_some(),
+            Self::Leader(_) => self.has_forwarded_requests(),
             Self::Learner(learner) => are_reads_paused && !learner.forwarded.is_empty(),
             Self::Suspended(suspension) => !suspension.learner.forwarded.is_empty(),
             Self::ReadOnly | Self::Idle => false,

@@ -44,11 +44,14 @@ impl Reaper {
         // A wall clock that was set back must not delay the next round by that time.
         self.next_round_ms = self.next_round_ms.min(wall_ms.saturating_add(self.policy.interval_ms));
         self.next_delete_ms = self.next_delete_ms.min(wall_ms.saturating_add(self.spacing_ms()));
-        let is_idle = self.cursor.is_none() && self.due.is_empty();
-        if is_idle && wall_ms >= self.next_round_ms {
+        if !self.is_in_round() && wall_ms >= self.next_round_ms {
             self.next_round_ms = wall_ms.saturating_add(self.policy.interval_ms);
             self.cursor = Some(String::new());
         }
+        self.is_in_round()
+    }
+
+    pub(in crate::pipeline) fn is_in_round(&self) -> bool {
         self.cursor.is_some() || !self.due.is_empty()
     }
 

@@ -192,6 +192,7 @@ impl Fixture {
             tick_ms: TICK_MS,
             standalone_sync_limit_ticks: 0,
             flush_warning_ms: 1000,
+            flush_delay: zkfast_config::keys::storage::FlushDelay::OFF,
             busy_polls: false,
             reaping: ReapPolicy { interval_ms: 60_000, per_minute_max: 100, never_used_ms: 0 },
             snapshots: SnapshotPolicy { transactions: 100_000, ..SnapshotPolicy::default() },

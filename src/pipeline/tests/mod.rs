@@ -5,6 +5,7 @@ pub(super) mod fixture;
 mod memory;
 mod nothing_left;
 mod pauses;
+mod sleeps;
 mod write_paths;
 
 use super::{StopFlag, disk::log_writer::RESERVE_TIMEOUT_MS, pause::Pause, sessions::fanout::KEPT_BYTES};

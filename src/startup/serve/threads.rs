@@ -2,7 +2,7 @@
 
 use crate::{
     clients::ClientCore,
-    pipeline::{self, Pipeline, PipelineThread, StopFlag, WakeSource, Work},
+    pipeline::{Pipeline, PipelineThread, StopFlag, WakeSource, Work},
     runtime::{
         lanes::BellEnd,
         placement::{self, Placement},
@@ -88,9 +88,7 @@ fn run_on_one_thread(
     loop {
         match pipeline.work(stop)? {
             Work::Busy => client.turn(Duration::ZERO, || false),
-            Work::Idle => {
-                client.turn(pipeline.sleep_limit().max(pipeline::SLEEP_MAX), || pipeline.may_sleep(stop))
-            }
+            Work::Idle => client.turn(pipeline.shared_sleep_limit(), || pipeline.may_sleep(stop)),
             Work::Stopped => break,
         }
     }

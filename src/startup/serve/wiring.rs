@@ -115,6 +115,7 @@ impl Wiring<'_> {
             tick_ms: cfg.sessions.tick_ms,
             standalone_sync_limit_ticks: cfg.member.protocol.sync_limit_ticks,
             flush_warning_ms: cfg.storage.flush_warning_ms,
+            flush_delay: cfg.storage.flush_delay,
             busy_polls: busy_polls(self.options),
             reaping: ReapPolicy {
                 interval_ms: cfg.tree.container_check_interval_ms.into(),

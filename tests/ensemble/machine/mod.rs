@@ -5,6 +5,7 @@
 //! `ZKFAST_MACHINE_ROUNDS=50` makes the tests that repeat a fault repeat it so often. Those that hang a disk or a thread
 //! need root; without it they say so and are skipped.
 
+mod flush_delay;
 pub mod hang;
 pub mod hung_disks;
 mod hung_threads;

@@ -34,8 +34,8 @@ const PARTS: &[(&str, &str)] = &[
     ),
     (
         "pipeline",
-        "fatal options pause context disk memory replication store sessions owners roles peers readiness \
-         Pipeline effects repairs member_events idle turn standby setup",
+        "fatal options pause pacing context disk memory replication store sessions owners roles peers readiness \
+         Pipeline effects repairs member_events idle turn sleep standby setup",
     ),
 ];
 

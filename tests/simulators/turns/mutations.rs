@@ -26,10 +26,10 @@ const KNOWN: &[(&str, u64)] = &[
     ("EventsLast", 0),
     ("AckBeforeFlush", 1),
     ("DiffWithGap", 1),
-    ("OutstandingForgotten", 18),
+    ("OutstandingForgotten", 22),
     ("CommitBeyondLeader", 1),
     ("CommitWithoutQuorum", 1),
-    ("ZxidNotCompared", 901),
+    ("ZxidNotCompared", 1024),
     ("CurrentEpochNotSaved", 1),
     ("AcceptedEpochNotSaved", 1),
     ("LeaderCountsItselfEarly", 2),
@@ -41,24 +41,24 @@ type Focus = fn(Plan) -> Plan;
 
 /// Safeguards that need such a plan.
 const FOCUSED: &[(&str, Focus, u64)] = &[
-    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 1167),
-    ("LeaseWithoutReceipt", Plan::with_slow_links, 387),
+    ("LeaseWithoutQuorum", |plan| plan.with_resets(3), 1747),
+    ("LeaseWithoutReceipt", Plan::with_slow_links, 396),
     ("HeartbeatsByTick", Plan::calm, 1),
     ("LeaseIgnored", |plan| plan.with_resets(5), 126),
     ("OverflowUnbounded", |plan| plan.busy_despite(Lasting::StalledCore), 1),
     ("SnapshotPins", |plan| plan.busy_despite(Lasting::HangingSnapshots), 1),
-    ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 279),
-    ("ExpiryReportedEarly", Plan::with_lasting_resets, 1021),
-    ("UnknownReportedExpired", Plan::with_lasting_resets, 711),
+    ("BehindUnnoticed", |plan| Plan { lasting: None, ..plan }.with_full_lanes(), 339),
+    ("ExpiryReportedEarly", Plan::with_lasting_resets, 1385),
+    ("UnknownReportedExpired", Plan::with_lasting_resets, 923),
     ("ReplayedUnclaimed", Plan::with_leader_changes, 1),
-    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 636),
-    ("SyncUnconfirmed", Plan::with_deposed_leaders, 94),
-    ("TouchesUnawaited", Plan::with_stalls, 1141),
+    ("MovedConnectionKept", Plan::with_moves_at_leader_changes, 671),
+    ("SyncUnconfirmed", Plan::with_deposed_leaders, 102),
+    ("TouchesUnawaited", Plan::with_stalls, 1164),
 ];
 
 /// Safeguards that keep the last copy of the data.
 const OF_LAST_COPY: &[(&str, u64)] =
-    &[("ForeignSnapshotAccepted", 21), ("CommittedTruncated", 2), ("ProvenForgotten", 0)];
+    &[("ForeignSnapshotAccepted", 31), ("CommittedTruncated", 2), ("ProvenForgotten", 0)];
 
 /// Safeguards that keep a damaged server from voting.
 const OF_DAMAGE: &[(&str, u64)] =

@@ -3,6 +3,7 @@
 
 use super::server::{SHIPPED_TICK_MS, Shape, TICK_MS};
 use crate::simulated::disk::Random;
+use zkfast_config::keys::storage::FlushDelay;
 use zkfast_mutation::Mutation;
 
 /// A limping pipeline alternately runs and stalls for this long.
@@ -184,6 +185,10 @@ impl Plan {
             sends_snapshots: false,
             first_members: None,
             observers: 0,
+            flush_delay: match seed % 5 {
+                4 => FlushDelay { delay_ms: 30, poll_ms: 10, batch_records_max: 8 },
+                _ => FlushDelay::OFF,
+            },
         };
         let lasting = match random.below(12) {
             0 if servers > 1 => Some(Lasting::HangingDisk),

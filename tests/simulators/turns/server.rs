@@ -19,6 +19,7 @@ use zkfast::internals::{
     Pipeline, PipelineLanes, PipelineOptions, PipelineSetup, ReapPolicy, SharedCoreState, SnapshotPolicy,
     StopFlag, Work, examine, or_empty,
 };
+use zkfast_config::keys::storage::FlushDelay;
 use zkfast_config::{JavaFlags, MemoryBudget, Whitelist, ensemble::reconfig::ReconfigRules};
 use zkfast_runtime::{
     metrics::{MetricsRegistry, four_letter::Word, snapshot::Mode},
@@ -67,6 +68,7 @@ pub struct Shape {
     pub first_members: Option<usize>,
     /// The last so many servers begin as observers. With any, `observerMasterPort` is set.
     pub observers: usize,
+    pub flush_delay: FlushDelay,
 }
 
 /// An operator's changes to one host's configuration.
@@ -201,6 +203,7 @@ impl Server {
             tick_ms: shape.tick_ms,
             standalone_sync_limit_ticks: 0,
             flush_warning_ms: u32::MAX,
+            flush_delay: shape.flush_delay,
             busy_polls: false,
             reaping: ReapPolicy { interval_ms: 60_000, per_minute_max: 100, never_used_ms: 0 },
             snapshots: SnapshotPolicy {

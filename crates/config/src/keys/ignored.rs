@@ -38,9 +38,6 @@ pub(super) const PROPERTIES: &[(&str, Treatment)] = &[
     ("multiAddress.reachabilityCheckTimeoutMs", Moot),
     ("observer.syncEnabled", absent("true", OBSERVER_LOG)),
     ("txnLogWritesInFlight", Moot),
-    ("flushDelay", Moot),
-    ("maxWriteQueuePollTime", Moot),
-    ("maxBatchSize", Moot),
     (
         "serializeLastProcessedZxid.enabled",
         absent("false", "last zxid after its snapshots; one that is there does no harm"),

@@ -21,9 +21,46 @@ rows! {
     LOG_FILE_KIB_MAX: i64 = EITHER "txnLogSizeLimitInKb", long(-1, -1..=i64::MAX / 1024);
     FORCE_SYNC: bool = EITHER "forceSync", yes_or_no(true), listed_as "yes";
     FLUSH_WARNING_MS: u32 = EITHER "fsync.warningthresholdms", int(1000, 0);
+    FLUSH_DELAY_MS: u64 = EITHER "flushDelay", long(0, 0..=FLUSH_DELAY_MS_MAX);
+    POLL_MS: Option<u64> = EITHER "maxWriteQueuePollTime", poll_time();
+    BATCH_RECORDS_MAX: u64 = EITHER "maxBatchSize", int(1000, 0);
     TRUST_EMPTY: bool = EITHER "snapshot.trust.empty", boolean(false);
     DIGEST: bool = EITHER "digest.enabled", boolean(true);
     AUTO_REPAIR: bool = EITHER "autoRepair", or_warn(switch, true);
+}
+
+/// The longest `flushDelay`. After a longer one, the other members would take the disk for hung.
+const FLUSH_DELAY_MS_MAX: i64 = 1000;
+
+/// For how long a flush waits for more records.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FlushDelay {
+    /// `flushDelay`: the longest wait, counted from the end of the last flush. 0 is off.
+    pub delay_ms: u64,
+    /// `maxWriteQueuePollTime`: the longest wait for the next record.
+    pub poll_ms: u64,
+    /// `maxBatchSize`: so many records end the wait.
+    pub batch_records_max: u64,
+}
+
+impl FlushDelay {
+    /// No flush waits.
+    pub const OFF: Self = Self { delay_ms: 0, poll_ms: 0, batch_records_max: u64::MAX };
+
+    fn read(reader: &KeyReader) -> Self {
+        let delay_ms = reader.get(FLUSH_DELAY_MS);
+        Self {
+            delay_ms,
+            poll_ms: reader.get(POLL_MS).unwrap_or(delay_ms / 3),
+            batch_records_max: Some(reader.get(BATCH_RECORDS_MAX))
+                .filter(|most| *most > 0)
+                .unwrap_or(u64::MAX),
+        }
+    }
+}
+
+fn poll_time(reader: &KeyReader, key: &str) -> Option<u64> {
+    reader.text(key).map(|_| int(reader, key, reader.get(FLUSH_DELAY_MS) / 3, 0))
 }
 
 /// The settings of the transaction log and of snapshots.
@@ -49,6 +86,7 @@ pub struct StorageKeys {
     pub force_sync: bool,
     /// `fsync.warningthresholdms`: a slower flush is logged and counted.
     pub flush_warning_ms: u32,
+    pub flush_delay: FlushDelay,
     /// `snapshot.trust.empty`: start without any snapshot beside existing logs.
     pub trust_empty_snapshot: bool,
     pub snapshot_method: SnapshotMethod,
@@ -80,6 +118,7 @@ impl StorageKeys {
             log_file_kib_max: reader.get(LOG_FILE_KIB_MAX),
             log_way: reader.get(log_writes::LOG_WRITER),
             flush_warning_ms: reader.get(FLUSH_WARNING_MS),
+            flush_delay: FlushDelay::read(reader),
             trust_empty_snapshot: reader.get(TRUST_EMPTY),
             snapshot_method: reader.get(log_writes::COMPRESSION),
             digest_enabled: reader.get(DIGEST),

@@ -6,9 +6,12 @@ use std::{
     thread::{self, ThreadId},
 };
 
-/// Reading a thread's CPU time is a system call, so it is done at most once in this many milliseconds. A turn
-/// can therefore appear up to this much longer than it was.
-const SAMPLE_MS: u64 = 4;
+/// Reading a thread's CPU time is a system call, so it is done only when the thread may have used this much
+/// since the last reading. A turn can therefore appear up to this much longer than it was.
+const SAMPLE_NS: u64 = 4_000_000;
+
+/// An upper bound for the CPU time of falling asleep and waking.
+const SLEEP_COST_NS: u64 = 50_000;
 
 /// The activity of a core's thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,30 +59,39 @@ impl Activity {
 /// Measures the turns of one event loop in CPU time.
 #[derive(Debug, Default)]
 pub struct TurnMeter {
-    sampled_ms: u64,
+    /// The time of the last sample, plus the waits that do not count.
+    sampled_ns: u64,
     /// The thread and its CPU time in microseconds at the last sample. The pipeline can change threads.
     cpu: Option<(ThreadId, u64)>,
 }
 
 impl TurnMeter {
-    /// Call this between two turns. Every `SAMPLE_MS` it raises `longest_ms`, and returns the elapsed time
+    /// Call this between two turns. Every `SAMPLE_NS` it raises `longest_ms`, and returns the elapsed time
     /// and the CPU time since the last sample, in milliseconds.
     #[inline]
-    pub fn note(&mut self, now_ms: u64, longest_ms: &AtomicU64) -> Option<(u64, u64)> {
-        if now_ms < self.sampled_ms + SAMPLE_MS { None } else { self.sample(now_ms, longest_ms) }
+    pub fn note(&mut self, now_ns: u64, longest_ms: &AtomicU64) -> Option<(u64, u64)> {
+        if now_ns < self.sampled_ns + SAMPLE_NS { None } else { self.sample(now_ns, longest_ms) }
+    }
+
+    /// Leaves a short sleep out of the next sample's elapsed time. A long one may be a pause of the process.
+    #[inline]
+    pub const fn note_sleep(&mut self, slept_ns: u64) {
+        if slept_ns < SAMPLE_NS {
+            self.skip(slept_ns.saturating_sub(SLEEP_COST_NS));
+        }
     }
 
     /// Leaves a wait whose cause is known out of the next sample's elapsed time.
     #[inline]
-    pub const fn skip(&mut self, waited_ms: u64) {
-        self.sampled_ms += waited_ms;
+    pub const fn skip(&mut self, waited_ns: u64) {
+        self.sampled_ns += waited_ns;
     }
 
     #[cold]
-    fn sample(&mut self, now_ms: u64, longest_ms: &AtomicU64) -> Option<(u64, u64)> {
+    fn sample(&mut self, now_ns: u64, longest_ms: &AtomicU64) -> Option<(u64, u64)> {
         let (thread, time) = (thread::current().id(), clock_gettime(ClockId::ThreadCPUTime));
         let cpu_us = time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1000;
-        let elapsed_ms = now_ms - std::mem::replace(&mut self.sampled_ms, now_ms);
+        let elapsed_ms = (now_ns - std::mem::replace(&mut self.sampled_ns, now_ns)) / 1_000_000;
         let (last_thread, last_us) = self.cpu.replace((thread, cpu_us))?;
         let cpu_ms = if last_thread == thread { (cpu_us - last_us) / 1000 } else { 0 };
         longest_ms.fetch_max(cpu_ms, Relaxed);
@@ -91,18 +103,33 @@ impl TurnMeter {
 mod tests {
     use super::*;
 
+    const MS: u64 = 1_000_000;
+
+    /// Danger: each request at an everyday rate costs a system call, or a pause during a sleep is not noticed.
+    #[test]
+    fn short_sleeps_cause_few_samples() {
+        let (mut meter, longest_ms) = (TurnMeter::default(), AtomicU64::new(0));
+        let samples = (1..=800).filter(|round| {
+            meter.note_sleep(MS);
+            meter.note(round * MS, &longest_ms).is_some()
+        });
+        assert_eq!(samples.count(), 9, "the first sample has no result");
+        meter.note_sleep(600 * MS);
+        assert_eq!(meter.note(1400 * MS, &longest_ms).map(|(elapsed_ms, _)| elapsed_ms), Some(600));
+    }
+
     /// Danger: a sleep or another thread's work counts as a long turn, or a long turn does not count.
     #[test]
     fn turns_are_measured_in_cpu_time_of_their_thread() {
         let (mut meter, longest_ms) = (TurnMeter::default(), AtomicU64::new(0));
         let cpu = || std::time::Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
-        assert_eq!(meter.note(1000, &longest_ms), None);
+        assert_eq!(meter.note(1000 * MS, &longest_ms), None);
         let begun = cpu();
         while (cpu() - begun).as_millis() <= 20 {}
-        let (elapsed_ms, cpu_ms) = meter.note(61_000, &longest_ms).unwrap();
+        let (elapsed_ms, cpu_ms) = meter.note(61_000 * MS, &longest_ms).unwrap();
         assert!(elapsed_ms == 60_000 && (20..30_000).contains(&cpu_ms), "{elapsed_ms} {cpu_ms}");
         thread::scope(|scope| {
-            _ = scope.spawn(|| assert_eq!(meter.note(62_000, &longest_ms), Some((1000, 0))))
+            _ = scope.spawn(|| assert_eq!(meter.note(62_000 * MS, &longest_ms), Some((1000, 0))))
         });
         assert_eq!(longest_ms.load(Relaxed), cpu_ms);
     }

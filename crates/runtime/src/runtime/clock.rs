@@ -6,7 +6,7 @@ use std::{
         Condvar, Mutex, PoisonError,
         atomic::{AtomicI64, AtomicU64, Ordering},
     },
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 use zkfast_config::calendar::wall_ms;
 
@@ -16,8 +16,9 @@ pub struct Clock(Source);
 
 #[derive(Clone, Copy, Debug)]
 enum Source {
-    /// The system clock, measured from server startup.
-    Machine(Instant),
+    /// The system clock, measured from this reading at the server's start. `Instant` would take four times
+    /// the instructions.
+    Machine(u64),
     Manual(&'static ManualTime),
 }
 
@@ -93,7 +94,7 @@ impl ManualTime {
 impl Clock {
     /// The machine's clocks, with the monotonic one starting now.
     pub fn start() -> Self {
-        Self(Source::Machine(Instant::now()))
+        Self(Source::Machine(system_monotonic_ns()))
     }
 
     /// Clocks that advance only with `time`.
@@ -104,14 +105,20 @@ impl Clock {
     /// Milliseconds since the server started, plus 1 so that 0 can mean "never". Never decreases.
     #[inline]
     pub fn now_ms(&self) -> u64 {
-        self.now_ns() / 1_000_000 + 1
+        Self::ms_of(self.now_ns())
+    }
+
+    /// What [`now_ms`](Self::now_ms) returns at this reading of [`now_ns`](Self::now_ns).
+    #[inline]
+    pub const fn ms_of(now_ns: u64) -> u64 {
+        now_ns / 1_000_000 + 1
     }
 
     /// Nanoseconds since the server started. Never goes back.
     #[inline]
     pub fn now_ns(&self) -> u64 {
         match self.0 {
-            Source::Machine(start) => u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX),
+            Source::Machine(start_ns) => system_monotonic_ns() - start_ns,
             Source::Manual(time) => {
                 time.since_start_ns.fetch_add(time.reading_ns.load(Ordering::Relaxed), Ordering::Relaxed)
             }
@@ -129,7 +136,7 @@ impl Clock {
     /// A number of milliseconds that differs between two runs of the server on one machine: the seed of session ids (S1).
     pub fn start_ms(&self) -> i64 {
         match self.0 {
-            Source::Machine(_) => system_monotonic_ms(),
+            Source::Machine(_) => (system_monotonic_ns() / 1_000_000).cast_signed(),
             Source::Manual(time) => time.wall_ms.load(Ordering::Relaxed),
         }
     }
@@ -154,8 +161,9 @@ impl Clock {
     }
 }
 
-/// Milliseconds of the machine's monotonic clock (CLOCK_MONOTONIC).
-fn system_monotonic_ms() -> i64 {
+/// Nanoseconds of the machine's monotonic clock (CLOCK_MONOTONIC).
+#[inline]
+fn system_monotonic_ns() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    time.tv_sec * 1000 + time.tv_nsec / 1_000_000
+    (time.tv_sec * 1_000_000_000 + time.tv_nsec).cast_unsigned()
 }

@@ -12,8 +12,9 @@
 //! A lane is *incomplete* while it lacks a value that other lanes already have, or one that did not fit. A
 //! consumer that has found its lane incomplete is woken when the producer has pushed the missing values.
 //!
-//! A consumer *dozes* if another event will wake it soon. A producer may then leave it asleep for values that
-//! can wait until that event. The consumer clears this flag before (2), and the producer reads it after (b).
+//! A consumer *dozes* if another event will wake it soon. A producer may then leave it asleep for some values
+//! that can wait until that event. The consumer sets their number before (2), and the producer reads it after
+//! (b).
 //!
 //! The eventfd is edge-triggered and never read: each write wakes once, and its 64-bit counter does not
 //! overflow. So a wake-up costs one system call on either side.
@@ -28,7 +29,7 @@ use super::{
 #[cfg(not(loom))]
 use std::sync::atomic;
 
-use atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering, fence};
+use atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering, fence};
 #[cfg(not(loom))]
 use crossbeam::{queue::ArrayQueue, utils::CachePadded};
 use rustix::{
@@ -51,7 +52,8 @@ pub struct Doorbell {
 #[derive(Debug)]
 struct BellShared {
     asleep: AtomicBool,
-    dozes: AtomicBool,
+    /// The number of values that wake a dozing consumer; 0 if it does not doze.
+    dozes_until: AtomicU32,
     rings: AtomicU64,
     /// `None` in simulations, where no thread sleeps.
     event: Option<OwnedFd>,
@@ -96,7 +98,7 @@ pub fn mute_doorbell() -> (Doorbell, BellEnd) {
 fn bell_of(event: Option<OwnedFd>) -> (Doorbell, BellEnd) {
     let shared = Arc::new(BellShared {
         asleep: AtomicBool::new(false),
-        dozes: AtomicBool::new(false),
+        dozes_until: AtomicU32::new(0),
         rings: AtomicU64::new(0),
         event,
     });
@@ -111,11 +113,11 @@ impl Doorbell {
         self.ring_unless(|| false);
     }
 
-    /// Wakes a sleeping core, unless it dozes and `can_wait` returns true.
+    /// Wakes a sleeping core, unless `can_wait` returns true.
     #[inline]
     fn ring_unless(&self, can_wait: impl FnOnce() -> bool) {
         fence(Ordering::SeqCst);
-        if self.shared.dozes.load(Ordering::Relaxed) && can_wait() {
+        if can_wait() {
             return;
         }
         if self.shared.asleep.load(Ordering::Relaxed) && self.shared.asleep.swap(false, Ordering::AcqRel) {
@@ -175,10 +177,11 @@ impl BellEnd {
         is_idle().then_some(asleep)
     }
 
-    /// Sets whether the next sleeps are dozes.
+    /// Makes the next sleeps dozes, which [a lazy ring](LaneSender::ring_lazily) ends only if its lane has
+    /// `count` values. With 0 they are ordinary sleeps.
     #[inline]
-    pub fn set_dozing(&self, dozes: bool) {
-        self.doorbell.shared.dozes.store(dozes, Ordering::Relaxed);
+    pub fn doze_until(&self, count: u32) {
+        self.doorbell.shared.dozes_until.store(count, Ordering::Relaxed);
     }
 
     /// Whether the sleep flag is set. A ring clears it.
@@ -201,8 +204,8 @@ impl Sleeper {
     }
 
     #[inline]
-    pub fn set_dozing(&self, dozes: bool) {
-        self.bell.set_dozing(dozes);
+    pub fn doze_until(&self, count: u32) {
+        self.bell.doze_until(count);
     }
 
     /// Sleeps until the bell rings, for at most `limit`, unless `is_idle` returns false after the sleep flag
@@ -260,9 +263,10 @@ impl<T> LaneSender<T> {
         self.doorbell.ring();
     }
 
-    /// As [`Self::ring`], but wakes a dozing consumer only if at least `count` values wait.
-    pub fn ring_lazily(&self, count: usize) {
-        self.doorbell.ring_unless(|| self.len() < count);
+    /// As [`Self::ring`], but wakes a dozing consumer only if enough values wait.
+    pub fn ring_lazily(&self) {
+        let count = || self.doorbell.shared.dozes_until.load(Ordering::Relaxed) as usize;
+        self.doorbell.ring_unless(|| matches!(count(), count @ 1.. if self.len() < count));
     }
 
     /// Signals that the producer still has values to push, until [`Self::mark_complete`].
@@ -362,13 +366,13 @@ mod tests {
         {
             let (bell, end) = doorbell().unwrap();
             let (sender, _receiver) = lane(4, bell.clone());
-            end.set_dozing(dozes);
+            end.doze_until(if dozes { 2 } else { 0 });
             let _asleep = end.fall_asleep(|| true);
             (0..values).for_each(|value| sender.push(value).unwrap());
             if is_urgent {
                 sender.ring()
             } else {
-                sender.ring_lazily(2)
+                sender.ring_lazily()
             }
             assert_eq!(bell.rings(), rings, "{dozes}, {values}, {is_urgent}");
         }

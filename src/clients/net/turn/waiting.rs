@@ -3,7 +3,7 @@
 use super::{ClientCore, DOORBELL_TOKEN, LISTENER_TOKEN, socket};
 use crate::{
     metrics::Doing,
-    runtime::{expectation::POLL_NS_MAX, lanes::timespec, reply_address::ConnectionId},
+    runtime::{clock::Clock, expectation::POLL_NS_MAX, lanes::timespec, reply_address::ConnectionId},
 };
 use rustix::{
     event::epoll::{self, Event},
@@ -25,7 +25,7 @@ impl ClientCore {
     pub(super) fn wait(&mut self, limit: Duration, may_sleep: impl FnOnce() -> bool) {
         let begun_ns = self.core.context.config.clock.now_ns();
         self.core.context.counters.activity.turn(begun_ns / 1_000_000);
-        self.meter.note(begun_ns / 1_000_000, &self.core.context.counters.turn_max_ms);
+        self.meter.note(begun_ns, &self.core.context.counters.turn_max_ms);
         if std::mem::take(&mut self.has_work_left) {
             self.poll_once();
             return;
@@ -84,7 +84,7 @@ impl ClientCore {
         let accept_ms = self.listener.as_ref().and_then(|listener| listener.due_ms).unwrap_or(u64::MAX);
         let is_empty = self.core.context.memory.facts().connections.get() == 0;
         let sweep_ms = self.next_sweep_ms + if is_empty { EMPTY_SWEEP_DELAY_MS } else { 0 };
-        let left_ms = sweep_ms.min(accept_ms).saturating_sub(self.core.context.config.clock.now_ms());
+        let left_ms = sweep_ms.min(accept_ms).saturating_sub(Clock::ms_of(begun_ns));
         let limit = limit.min(Duration::from_millis(left_ms)).min(due_ns.map_or(limit, Duration::from_nanos));
         let must_retry = self.core.listings.has_waiting() || self.core.context.memory.has_waiters();
         let limit = if must_retry { limit.min(RETRY_INTERVAL) } else { limit };
@@ -96,6 +96,7 @@ impl ClientCore {
         self.core.activate();
         let now_ns = self.core.context.config.clock.now_ns();
         self.core.context.counters.activity.turn(now_ns / 1_000_000);
+        self.meter.note_sleep(now_ns - begun_ns);
         self.poller.expectation(self.core.load.requests()).slept(now_ns - begun_ns);
         self.note_events(events);
     }

@@ -119,6 +119,7 @@ impl Plan {
             _ => (1, 0),
         };
         let shape = Shape {
+            flush_delay: zkfast_config::keys::storage::FlushDelay::OFF,
             servers,
             tick_ms: 1000,
             cores: within(random, 1..3),

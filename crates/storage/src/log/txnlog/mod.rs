@@ -242,6 +242,11 @@ impl<F: Flusher> TxnLog<F> {
         self.watermarks.durable < self.watermarks.appended
     }
 
+    /// The number of records that wait for the next write.
+    pub fn pending_records(&self) -> u64 {
+        self.buffers.pending.records
+    }
+
     /// Bytes of records that wait for the next write.
     pub fn pending_bytes(&self) -> u64 {
         self.buffers.pending.bytes
