@@ -3,17 +3,18 @@
 #
 #   docker build -f packaging/container/Dockerfile -t zkfast .
 #
-# '--build-context program=target/dist' takes a program that is already built.
+# It compiles twice, for profile-guided optimization. '--build-context program=DIRECTORY' compiles nothing, and takes
+# the programs from that directory, such as target/programs/x86_64 of packaging/build.
 
 FROM rust:1.100-bookworm AS compiler
 WORKDIR /source
 COPY . .
-# Cargo ignores a profile's 'strip' for a package that has its own settings.
-RUN CARGO_PROFILE_DIST_DEBUG=0 RUSTFLAGS=-Cstrip=symbols \
-    cargo build --profile dist --locked -p zkfast -p loadgen --bin zkfast --bin loadgen
+ARG BUILDARCH
+ARG TARGETARCH
+RUN packaging/container/compile
 
 FROM scratch AS program
-COPY --from=compiler /source/target/dist/zkfast /source/target/dist/loadgen /
+COPY --from=compiler /source/target/container/zkfast /source/target/container/loadgen /
 
 FROM debian:bookworm-slim
 

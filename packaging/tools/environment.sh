@@ -24,6 +24,24 @@ llvm_tool() {
     "$program" "${@:2}"
 }
 
+# Compiles with profile-guided optimization. The command $2 compiles zkfast and loadgen into the directory $1, and passes
+# its arguments to rustc. All else must be equal in its two runs, or the profile's function names do not match.
+compile_with_profile() {
+    # LLVM's counters for `select` instructions can add up uninitialized values, such as the contents of a `None`.
+    local no_selects=-Cllvm-args=-pgo-instr-select=false
+    # Fails now if the tool cannot be had, instead of after the training.
+    llvm_tool llvm-profdata --version > /dev/null
+    make_work_directory
+    # Zig does not understand the option that links the profiler.
+    "$2" $no_selects -Cprofile-generate -Clinker=cc
+    LLVM_PROFILE_FILE=$work/%p.profraw packaging/tools/train "$1"
+    llvm_tool llvm-profdata merge --output "$work/merged.profdata" "$work"/*.profraw
+    # Next to one impossible count, no other code is hot, and the profile has no effect.
+    llvm_tool llvm-profdata show "$work/merged.profdata" | awk '/^Maximum/ && $NF > most { most = $NF } /^Total count/ { total = $NF } END { exit most >= total / 2 }' ||
+        { echo "$0: the profile is empty, or one counter holds half of all counts. Run the build again" >&2; exit 1; }
+    "$2" $no_selects "-Cprofile-use=$work/merged.profdata"
+}
+
 # Runs the subcommand $2... of cargo for the architecture $1. Zig links against the old glibc.
 cross_cargo() (
     local triple=$1-unknown-linux-gnu
