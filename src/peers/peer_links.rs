@@ -38,7 +38,7 @@ pub trait PeerLinks {
     /// If the last attempt to bind a port has failed.
     fn receive(&mut self, events: &mut Vec<Event>) -> Result<(), LinkError>;
 
-    /// Connects to a server's quorum port, resolving its names anew. Up, DialFailed or DialTimedOut follows,
+    /// Connects to a server's quorum port, resolving its names again. Up, DialFailed or DialTimedOut follows,
     /// unless another dial is asked for before. The TCP connect to each address may take `connect_limit` plus
     /// [`CONNECT_ROUND_TRIPS`](zkfast_zab::CONNECT_ROUND_TRIPS) round trips.
     fn dial(&mut self, leader: ServerId, connect_limit: Duration);

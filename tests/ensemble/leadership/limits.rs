@@ -110,7 +110,7 @@ fn connecting_to_unreachable_leader_times_out() {
         let round = stage.third.hears(DEADLINE).map_or(0, |heard| heard.election_epoch);
         stage.third.await_search(round);
         let (time, limit) = (stage.voted.elapsed(), Duration::from_millis(limit_ms.into()));
-        println!("given up after {time:.2?}, the limit is {limit:.2?}");
+        println!("the attempt ended after {time:.2?}, the limit is {limit:.2?}");
         assert!(time + GRAIN >= limit, "after {time:?}, before the limit");
         stage.cluster.server(0).await_log(&[reason]);
     }

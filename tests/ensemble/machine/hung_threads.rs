@@ -205,7 +205,7 @@ fn stalled_follower_client_core_stays_consistent_in_bounded_memory() {
     server.await_log(&["has not run for "]);
     let (stalled_ms, kept) = given_up(&cluster.log_text(follower)).expect("it is given up");
     println!(
-        "{WRITES} writes in {:.1?}: the follower has grown by {grown} MiB; the core was given up after {stalled_ms} ms, for {kept} MiB",
+        "{WRITES} writes in {:.1?}: the follower has grown by {grown} MiB; the core was evicted after {stalled_ms} ms, for {kept} MiB",
         begun.elapsed()
     );
     drop(hang);

@@ -75,7 +75,7 @@ impl Leading {
             (Some(Stance::Follows), None) => {
                 self.outranked_ms.is_none_or(|since_ms| !overdue(now_ms, since_ms, FOLLOW_MS_MAX))
             }
-            // The followers have given up, and the last leader is probably still frozen or cut off.
+            // A voter has opened a later round, and the last leader is probably still frozen or cut off.
             (None, None)
                 if member.voting.is_deposed(voter)
                     && self.stances.values().any(|other| *other == Stance::InLaterRound) =>
