@@ -9,6 +9,7 @@ mod bulk_writes;
 mod compaction;
 mod large_session;
 mod memory_limit;
+mod preload;
 mod probe;
 mod progress;
 mod real_size;
