@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::Value;
 use std::borrow::Cow;
 use zkfast_config::{calendar, version};
+use zkfast_host::admin::routes::GUARDED_WORDS;
 use zkfast_wire::{
     Ensemble, SessionId, Zxid,
     acl::address_text,
@@ -96,7 +97,7 @@ impl Command {
     /// Whether the command shows znodes or sessions, or changes the server. A caller may then run it only if
     /// it may run the equivalent four-letter command.
     pub(crate) fn is_guarded(&self) -> bool {
-        matches!(self.word, Word::Cons | Word::Dump | Word::Wchc | Word::Wchp) || self.word.has_side_effect()
+        GUARDED_WORDS.contains(&self.word.text())
     }
 
     /// The whole reply.

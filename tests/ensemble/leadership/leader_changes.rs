@@ -170,6 +170,11 @@ fn roll(old: &str, kinds: [Kind; 3]) {
             let mut order = others(cluster, leader);
             order.insert(leader_place, leader);
             for index in order {
+                if program != old && kinds[index] == Kind::Zkfast {
+                    // The first step of an upgrade: the new check beside the old server.
+                    support::script::run(support::zkfast(&["check"]).arg(cluster.zoo_cfg(index)))
+                        .expect(0, &["valid checksum"]);
+                }
                 cluster.stop(index);
                 launch(cluster, index, program);
                 cluster.await_all();

@@ -9,3 +9,4 @@ mod naive_snapshot;
 mod recovery;
 mod releases;
 mod txnlog;
+mod upgrade_check;

@@ -43,7 +43,7 @@ fn archives(prefix: &str) -> Vec<PathBuf> {
 }
 
 /// Creates `data` and `expected.json` in `home`.
-fn unpack(archive: &Path, home: &Path) {
+pub(super) fn unpack(archive: &Path, home: &Path) {
     println!("{}", archive.display());
     fs::create_dir_all(home).unwrap();
     let mut tar = Command::new("tar");

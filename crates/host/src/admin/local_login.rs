@@ -18,7 +18,7 @@ use std::{
 use zkfast_config::read_small_file;
 use zkfast_wire::Id;
 
-const NAME: &str = "zkfast.login";
+pub(crate) const NAME: &str = "zkfast.login";
 
 /// The scheme in `Authorization`. No client port knows it.
 pub const SCHEME: &str = "local";

@@ -23,6 +23,10 @@ pub const HANDOVER: &str = "handover";
 /// parameter of [`HANDOVER`], and hand over to any server.
 pub const HANDOVER_TO: &str = "handover_to";
 
+/// The four-letter commands that show znodes or sessions, or change the server. Their equivalents on the
+/// AdminServer need an administrator, or a whitelist entry.
+pub const GUARDED_WORDS: [&str; 7] = ["cons", "crst", "dump", "srst", "stmk", "wchc", "wchp"];
+
 pub const SESSIONS: &str = "sessions";
 
 pub const CLOSE_SESSION: &str = "close_session";

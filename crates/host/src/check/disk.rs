@@ -108,15 +108,17 @@ pub(super) fn snapshot_bytes(cfg: &Config) -> u64 {
     snapshots.last().and_then(|file| fs::metadata(&file.path).ok()).map_or(0, |file| file.len())
 }
 
+pub(super) fn is_in_memory(dir: &Path) -> bool {
+    rustix::fs::statfs(existing_part(dir)).is_ok_and(|found| IN_MEMORY.contains(&(found.f_type as u32)))
+}
+
 /// Free space and durability, and the latency of fsync if `measures`.
 pub(super) fn examine(cfg: &Config, measures: bool) -> Vec<Diagnosis> {
     let mut findings = Vec::new();
     for (key, dir) in directories(cfg) {
         let snapshots = if key == "dataDir" { 2 * snapshot_bytes(cfg) } else { 0 };
         findings.extend(free_space(key, dir, FREE_BYTES_MIN + snapshots));
-        if rustix::fs::statfs(existing_part(dir))
-            .is_ok_and(|found| IN_MEMORY.contains(&(found.f_type as u32)))
-        {
+        if is_in_memory(dir) {
             findings.push(Diagnosis::warning(
                 "durability",
                 format!("{key} {} is in memory (tmpfs), so a reboot loses the data", dir.display()),

@@ -5,11 +5,13 @@
 //! The check leaves no file behind, and may run beside the server. It writes nothing at all in the
 //! directories of a running Apache.
 
+mod admin_callers;
 mod apache_process;
 mod certificates;
 mod cgroup;
 mod data;
 mod debian_package;
+mod dependents;
 mod diagnosis;
 mod disk;
 mod network;
@@ -43,6 +45,7 @@ use zkfast_config::{
     effective::{self, EffectiveValue},
 };
 use zkfast_storage::lock::Occupant;
+use zkfast_tree::Tree;
 
 pub use diagnosis::{Diagnosis, Severity};
 pub use network::PEER_DOWN;
@@ -161,7 +164,7 @@ fn examine_in(
     if apache.as_ref().and_then(RunningApache::process).is_none() {
         findings.extend(running::unread_variables(&flags));
     }
-    match options {
+    let options = match options {
         Ok(options) => {
             match apache.as_ref().map(RunningApache::name) {
                 Some(name) => {
@@ -175,13 +178,15 @@ fn examine_in(
             );
             findings.extend(hosts.unreachable_client_port(&options));
             findings.extend(resources::examine(&cfg, options.cores, options.pinning));
+            Some(options)
         }
         Err(error) => {
             let refusal = Diagnosis::refusal("zoo.cfg", error);
             findings.push(if has_role { refusal } else { hosts.with_myid_fix(&cfg, refusal) });
             findings.extend(resources::examine(&cfg, 1, Pinning::default()));
+            None
         }
-    }
+    };
     let (certificates, security) = certificates::examine(&cfg);
     on_stage("connecting to the other members");
     findings.extend(hosts.check_peers(&cfg, &security));
@@ -200,10 +205,15 @@ fn examine_in(
     findings.extend(data::newer_members(&cfg).or_else(|| data::copy_of_member(&cfg)));
     findings.extend(data::read_only_files(&cfg));
     on_stage("reading the data");
+    let mut root_names_administrator = false;
+    let inspect = &mut |tree: &Tree| root_names_administrator = admin_callers::root_names_administrator(tree);
     findings.extend(match &apache {
-        Some(apache) => switch_data::examine(&cfg, apache),
-        None => data::start_findings(&cfg, data::forecast_start(&cfg, &mut |_| {}), running.is_some()),
+        Some(apache) => switch_data::examine(&cfg, apache, inspect),
+        None => data::start_findings(&cfg, data::forecast_start(&cfg, inspect), running.is_some()),
     });
+    findings
+        .extend(options.iter().flat_map(|options| admin_callers::examine(options, root_names_administrator)));
+    findings.extend(dependents::examine(&cfg));
     findings.extend(data::diverged_member(&cfg));
     findings.extend(certificates);
     let mut values = with_options(values, arguments);

@@ -1,8 +1,8 @@
 //! `zkfast check --production`: the items of the checklist in docs/deploy.md. They are optional, because a
 //! developer's machine need not meet them.
 
-use super::{RESOLVER_TIMEOUT, diagnosis::Diagnosis, network::Hosts};
-use crate::{installation::known_members, launch::address};
+use super::{RESOLVER_TIMEOUT, admin_callers, diagnosis::Diagnosis, network::Hosts};
+use crate::installation::known_members;
 use zkfast_config::{Config, admin::Https, ensemble::SaslStage, tls::ClientAuth};
 use zkfast_tls::quorum::security::LinkSecurity;
 
@@ -14,9 +14,6 @@ pub(super) fn examine(cfg: &Config, security: &LinkSecurity, is_purged: bool) ->
     let cfg = &Config { ensemble, ..cfg.clone() };
     let voters =
         cfg.ensemble.voters().filter(|voter| cfg.ensemble.weights.get(&voter.id) != Some(&0)).count();
-    let is_local =
-        |host: &String| address::named(&cfg.listen, host, 0).is_ok_and(|address| address.ip().is_loopback());
-    let is_admin_local = cfg.admin.server.iter().flat_map(|server| &server.host).all(is_local);
     let keys = security.credentials().map(|credentials| credentials.keys());
     let has_tls = !cfg.member.tls.is_unified && keys.is_some_and(|keys| keys.client_auth == ClientAuth::Need);
     let host_names = keys.map(|_| {
@@ -48,7 +45,7 @@ pub(super) fn examine(cfg: &Config, security: &LinkSecurity, is_purged: bool) ->
             "Run zkfast secure, and set sslQuorum=true.",
         ),
         (
-            is_admin_local || cfg.admin.https == Https::Forced,
+            admin_callers::is_local(cfg) || cfg.admin.https == Https::Forced,
             "the AdminServer is local or requires HTTPS",
             "See docs/security.md, \"Administer from another host\".",
         ),

@@ -11,14 +11,19 @@ use crate::{launch::forecast::StartForecast, status::cluster::Serving, text::abs
 use std::{thread, time::Duration};
 use zkfast_config::Config;
 use zkfast_storage::{data_dirs::log_zxid, lock, log_scan::Finding, origin};
+use zkfast_tree::Tree;
 use zkfast_wire::Zxid;
 
 /// The delay before each reading of the files. A follower can apply a write before it has logged it, so a
 /// mismatch is read again.
 const LOG_LAG: [Duration; 3] = [Duration::ZERO, Duration::from_millis(200), Duration::from_secs(2)];
 
-/// The findings about the data of `cfg`, beside `apache`.
-pub(super) fn examine(cfg: &Config, apache: &RunningApache) -> Vec<Diagnosis> {
+/// The findings about the data of `cfg`, beside `apache`. Calls `inspect` with each tree that is read.
+pub(super) fn examine(
+    cfg: &Config,
+    apache: &RunningApache,
+    inspect: &mut dyn FnMut(&Tree),
+) -> Vec<Diagnosis> {
     let mut findings = Vec::new();
     for lag in LOG_LAG {
         // Query Apache before reading the files, so that writes in between only add to the files.
@@ -26,6 +31,7 @@ pub(super) fn examine(cfg: &Config, apache: &RunningApache) -> Vec<Diagnosis> {
         thread::sleep(lag);
         let (mut answers, mut mismatches) = (None, 0);
         let forecast = data::forecast_start(cfg, &mut |tree| {
+            inspect(tree);
             answers = Some(switch_answers::differences(apache, cfg, Some(tree)));
             mismatches = tree.digest_mismatches().0;
         });

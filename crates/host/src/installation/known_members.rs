@@ -30,6 +30,14 @@ pub fn stored_if_newer(cfg: &Config) -> Option<Ensemble> {
     differs_from_files(cfg, &settled).then(|| settled.without_secure_ports())
 }
 
+/// The servers whose lines have a plain client port, if other lines have none. Curator's `EnsembleTracker`
+/// replaces a client's connect string with these servers, and so the client no longer uses the others.
+pub fn servers_of_mixed_lines(ensemble: &Ensemble) -> Option<String> {
+    let with_port = ensemble.members.iter().filter(|member| member.client.is_some());
+    let names: Vec<_> = with_port.map(|member| format!("server {}", member.id)).collect();
+    (1..ensemble.members.len()).contains(&names.len()).then(|| names.join(" and "))
+}
+
 /// Whether `settled` has other members than the configuration files, apart from TLS ports.
 pub fn differs_from_files(cfg: &Config, settled: &Ensemble) -> bool {
     settled.without_secure_ports().members != cfg.ensemble.without_secure_ports().members

@@ -22,6 +22,7 @@ use std::{
 };
 use zkfast_config::version;
 use zkfast_host::{
+    installation::known_members::servers_of_mixed_lines,
     status::cluster::{Cluster, MemberStatus, State},
     text::{printable, shell_word},
 };
@@ -56,8 +57,7 @@ fn check_client_ports(before: &Ensemble, after: &Ensemble) -> Result<(), ToolErr
              there. --force takes it as it is"
         )));
     }
-    let (None, Some(servers)) = (plan::servers_of_mixed_lines(before), plan::servers_of_mixed_lines(after))
-    else {
+    let (None, Some(servers)) = (servers_of_mixed_lines(before), servers_of_mixed_lines(after)) else {
         return Ok(());
     };
     let refusal = format!(

@@ -8,6 +8,7 @@ use zkfast_config::{
     zoo_cfg::ip_literal,
 };
 use zkfast_host::{
+    installation::known_members::servers_of_mixed_lines,
     status::cluster::{self, Cluster, MemberStatus, State},
     text::printable,
 };
@@ -172,14 +173,6 @@ pub(super) fn lacks_client_port(before: &Ensemble, after: &Ensemble) -> Option<S
     let all_have = before.members.iter().all(|member| member.client.is_some());
     let had = |id| before.member(id).map_or(all_have, |old| old.client.is_some());
     changed(before, after).find(|new| !new.has_client_port() && had(new.id)).map(|new| new.id)
-}
-
-/// The servers whose lines have a plain client port, if other lines have none. Curator's `EnsembleTracker`
-/// replaces a client's connect string with these servers, and so the client no longer uses the others.
-pub(super) fn servers_of_mixed_lines(ensemble: &Ensemble) -> Option<String> {
-    let with_port = ensemble.members.iter().filter(|member| member.client.is_some());
-    let names: Vec<_> = with_port.map(|member| format!("server {}", member.id)).collect();
-    (1..ensemble.members.len()).contains(&names.len()).then(|| names.join(" and "))
 }
 
 /// Why `member` should not vote yet; `None` if it follows or observes, and has applied `zxid`.
