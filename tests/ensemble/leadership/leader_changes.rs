@@ -172,7 +172,7 @@ fn roll(old: &str, kinds: [Kind; 3]) {
             for index in order {
                 if program != old && kinds[index] == Kind::Zkfast {
                     // The first step of an upgrade: the new check beside the old server.
-                    support::script::run(support::zkfast(&["check"]).arg(cluster.zoo_cfg(index)))
+                    script::run(support::zkfast(&["check"]).arg(cluster.zoo_cfg(index)))
                         .expect(0, &["valid checksum"]);
                 }
                 cluster.stop(index);

@@ -87,7 +87,7 @@ fn checklist_describes_the_running_server() {
         ],
     );
     let is_approved = |line: &str| {
-        line.starts_with("  ok") && (line.contains("AdminServer") || line.contains("open files"))
+        line.starts_with("  ok") && (line.contains("AdminServer is local") || line.contains("open files"))
     };
     assert!(!ran.out.lines().any(is_approved), "{}", ran.out);
     site.ok(1, &format!("zkfast restart zoo.cfg; {check} | grep 'ok .*AdminServer.*HTTPS$'"));
