@@ -47,7 +47,8 @@ impl Hosts {
         Ok(self)
     }
 
-    pub(crate) fn connect_string(&self) -> String {
+    /// The servers in the form of `--hosts`.
+    pub fn connect_string(&self) -> String {
         let names: Vec<&str> = self.list.iter().map(|host| host.name.as_str()).collect();
         format!("{}{}", names.join(","), self.chroot)
     }

@@ -27,8 +27,8 @@ pub fn open(application: &str, directory: &Path) -> anyhow::Result<Recording> {
 
 /// Replays the whole log until the replays add up to `length`. Removing the tree between them is not counted.
 pub fn load(recording: &Recording, group: &Group, length: Duration) -> anyhow::Result<Sample> {
-    let mut settings = Invocation::parse_from(["loadgen"]).run.replay_settings()?;
-    settings.hosts = Arc::new(group.hosts.clone());
+    let words = ["loadgen", "--hosts", &group.hosts.connect_string()];
+    let mut settings = Invocation::parse_from(words).run.replay_settings()?;
     settings.pids = group.pids();
     let before_mb = group.resident_mb()?;
     let mut measured = Measured::default();
