@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -29,6 +30,9 @@ var (
 	warmup      = flag.Duration("warmup", 0, "load before the measured period")
 	duration    = flag.Duration("duration", time.Second, "the measured period")
 )
+
+// The replies after the measured period. They count in the latencies, but not in the rate.
+var lateReplies atomic.Int64
 
 func must[T any](result T, err error) T {
 	if err != nil {
@@ -57,7 +61,7 @@ func prepare(ctx context.Context, clients []*clientv3.Client, value string) {
 	}
 }
 
-// Sends one request at a time. Returns the latencies of the replies that arrive between begin and end.
+// Sends one request at a time. Returns the latencies of the replies that arrive after begin, however late.
 func send(ctx context.Context, client *clientv3.Client, value string, begin, end time.Time) (latencies []time.Duration) {
 	for sent := time.Now(); sent.Before(end); {
 		name := key(rand.IntN(*keys))
@@ -67,8 +71,11 @@ func send(ctx context.Context, client *clientv3.Client, value string, begin, end
 			log.Fatalf("%s is missing", name)
 		}
 		answered := time.Now()
-		if answered.After(begin) && answered.Before(end) {
+		if answered.After(begin) {
 			latencies = append(latencies, answered.Sub(sent))
+		}
+		if answered.After(end) {
+			lateReplies.Add(1)
 		}
 		sent = answered
 	}
@@ -103,10 +110,11 @@ func main() {
 	senders.Wait()
 
 	all := slices.Concat(latencies...)
-	if len(all) == 0 {
+	inTime := len(all) - int(lateReplies.Load())
+	if inTime <= 0 {
 		log.Fatal("no reply arrived in the measured period")
 	}
 	slices.Sort(all)
 	at := func(perMille int) int64 { return all[(len(all)-1)*perMille/1000].Nanoseconds() }
-	fmt.Println(len(all), at(500), at(990), at(999), at(1000))
+	fmt.Println(inTime, at(500), at(990), at(999), at(1000))
 }

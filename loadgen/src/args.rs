@@ -27,8 +27,8 @@ const DEFAULT_HOSTS: &str = "127.0.0.1:2181";
     version,
     args_conflicts_with_subcommands = true,
     max_term_width = 110,
-    after_help = "The exit code is 0 if all is well, 1 if --verify or a budget failed, nothing succeeded or the server was gone at \
-                  the end, 2 if it could not be done, 3 if a replay has lacked a part of its log."
+    after_help = "The exit code is 0 if all is well, 1 if a request failed (--fail-if can allow some), --verify or a budget failed, \
+                  or the server was gone at the end, 2 if it could not be done, 3 if a replay has lacked a part of its log."
 )]
 pub struct Invocation {
     /// `None` for a plain run.
@@ -138,8 +138,8 @@ pub struct ReplayArgs {
     /// Write a report with charts to this file
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     html: Option<PathBuf>,
-    /// Exit with 1 if a measurement of this run is beyond a limit, such as errors>0 or p99>5ms; may be
-    /// repeated
+    /// Exit with 1 if a measurement of this run is beyond a limit, such as p99>5ms; may be repeated. No request
+    /// may fail, unless a limit such as errors>10 or errors>1% allows it
     #[arg(long, value_name = "BUDGET", value_parser = budget, help_heading = "Output")]
     fail_if: Vec<Budget>,
     /// No lines while it runs
@@ -225,7 +225,8 @@ pub struct CompareArgs {
     pub before: String,
     /// JSON of the runs to compare with it
     pub after: String,
-    /// Exit with 1 on a significant change such as p99>+10% or ops/s<-5%, or a measurement such as errors>0; may be repeated
+    /// Exit with 1 on a significant change such as p99>+10% or ops/s<-5%, or a measurement such as p99>5ms; may
+    /// be repeated. No run may have a failed request, unless a limit such as errors>1% allows it
     #[arg(long, value_name = "BUDGET", value_parser = budget)]
     pub(crate) fail_if: Vec<Budget>,
     /// Let --fail-if compare changes of fewer than 4 runs a side by blocks of 5 s; identical servers may fail it
@@ -321,7 +322,8 @@ pub struct RunArgs {
     /// Write response times per second as an HdrHistogram log to this file
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) hlog: Option<PathBuf>,
-    /// Exit with 1 if a measurement of this run is beyond a limit, such as errors>0, p99>5ms or ops/s<40k; may be repeated
+    /// Exit with 1 if a measurement of this run is beyond a limit, such as p99>5ms or ops/s<40k; may be
+    /// repeated. No request may fail, unless a limit such as errors>10 or errors>1% allows it
     #[arg(long, value_name = "BUDGET", value_parser = budget, help_heading = "Output")]
     pub(crate) fail_if: Vec<Budget>,
     /// No lines while it runs

@@ -1,5 +1,5 @@
-//! Runs the command line and writes its results. The exit code is 0 on success, 1 if a check or a budget has
-//! failed, 2 if the run could not be done, and 3 if a replay has lacked a part of its log.
+//! Runs the command line and writes its results. The exit code is 0 on success, 1 if too many requests, a check
+//! or a budget have failed, 2 if the run could not be done, and 3 if a replay has lacked a part of its log.
 
 use crate::{
     args::{Command, CompareArgs, Invocation, ReplayArgs, RunArgs, ScenarioArgs, SearchArgs, SourceArgs},
@@ -95,8 +95,7 @@ fn replay(arguments: &ReplayArgs) -> anyhow::Result<ExitCode> {
     let mut live = Live::new(run.quiet, speed.map_or(0, |speed| (recording.seconds() / speed).ceil() as u64));
     let (outcome, report) = recording.run(&settings, speed, &stop, &mut live)?;
     live.clear_bar();
-    // Every replayed write succeeded in the source, so any failure fails the replay.
-    let has_passed = conclude(&run, &outcome, &report)? && report.total.failed == 0;
+    let has_passed = conclude(&run, &outcome, &report)?;
     Ok(exit_code(has_passed, recording.has_gaps() || outcome.interrupted))
 }
 
@@ -134,12 +133,12 @@ fn conclude(arguments: &RunArgs, outcome: &Outcome, report: &Report) -> anyhow::
     for budget in &failed {
         print_note(&format!("loadgen: over budget: {budget}"));
     }
-    if let Some(why) = report.failure_reason() {
+    let why_failed = compare::why_failed(report, &arguments.fail_if);
+    for why in why_failed.iter().chain(&outcome.errors) {
         print_note(&format!("loadgen: the run has failed: {why}"));
     }
     written.into_iter().collect::<anyhow::Result<()>>()?;
-    let has_passed = report.failure_reason().is_none() && report.verified();
-    Ok(has_passed && failed.is_empty() && outcome.errors.is_empty())
+    Ok(why_failed.is_none() && failed.is_empty() && outcome.errors.is_empty())
 }
 
 fn find_max_rate(mut arguments: SearchArgs) -> anyhow::Result<ExitCode> {
@@ -216,7 +215,8 @@ fn find_max_rate(mut arguments: SearchArgs) -> anyhow::Result<ExitCode> {
         run::remove_znodes(&settings)?;
     }
     printed?;
-    let has_passed = highest_held.is_some() && find_max::bounded_by_generator(&steps).is_none();
+    let is_sound = steps.iter().all(|step| step.faults.is_empty());
+    let has_passed = is_sound && highest_held.is_some() && find_max::bounded_by_generator(&steps).is_none();
     Ok(exit_code(has_passed, recording.as_ref().is_some_and(Recording::has_gaps)))
 }
 
@@ -259,7 +259,7 @@ fn compare_runs(arguments: &CompareArgs) -> anyhow::Result<bool> {
     for difference in compare::load_differences(&before, &after) {
         print(&format!("note: the loads differ in {difference}"))?;
     }
-    let failed_runs = compare::failed_runs(&before, &after);
+    let failed_runs = compare::failed_runs(&before, &after, &arguments.fail_if);
     for run in &failed_runs {
         print_note(&format!("loadgen: nothing to compare: {run}"));
     }

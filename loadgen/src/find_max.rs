@@ -70,6 +70,8 @@ pub struct Step {
     pub(crate) at_quantile: Nanos,
     pub verdict: Verdict,
     pub report: Report,
+    /// The failures that overload does not excuse, such as a violation. Each fails the whole search.
+    pub(crate) faults: Vec<String>,
 }
 
 /// Runs the search, and returns its steps by rising rate. After a miss it tries no rate below `least`.
@@ -161,7 +163,13 @@ pub(crate) fn try_rate(
 
 pub(crate) fn judge_step(objective: Objective, rate: f64, outcome: &run::Outcome, report: Report) -> Step {
     let at_quantile = outcome.measured.response_at(objective.quantile);
-    Step { rate, at_quantile, verdict: verdict(&report, at_quantile, objective.limit), report }
+    let mut faults = outcome.errors.clone();
+    faults.extend(report.losses.server_gone.then(|| "The server was gone at the end.".to_owned()));
+    let violations = report.verification.iter().flat_map(|found| found.violations.keys());
+    faults.extend(violations.map(|kind| format!("--verify has found that {kind}.")));
+    let verdict =
+        if faults.is_empty() { verdict(&report, at_quantile, objective.limit) } else { Verdict::Misses };
+    Step { rate, at_quantile, verdict, report, faults }
 }
 
 /// A step holds if every request that was due has succeeded, and the objective is met. The count is not
@@ -170,7 +178,7 @@ fn verdict(report: &Report, at_quantile: Nanos, limit: Nanos) -> Verdict {
     let answered = report.total.succeeded > 0 && report.total.failed == 0;
     if report.interrupted {
         Verdict::Interrupted
-    } else if answered && at_quantile <= limit && report.verified() {
+    } else if answered && at_quantile <= limit {
         Verdict::Holds
     } else if report.generator_was_the_limit() {
         Verdict::GeneratorLimits
@@ -227,22 +235,26 @@ pub(crate) fn show(steps: &[Step], objective: Objective) -> String {
         );
     }
     let needed = samples_needed(objective.quantile);
-    let few = |step: &&Step| step.report.total.succeeded < needed && step.verdict != Verdict::Interrupted;
+    let few = |step: &&Step| step.report.total.requests() < needed && step.verdict != Verdict::Interrupted;
     if let Some(step) = steps.iter().find(few) {
         let _ = writeln!(
             out,
             "note: at {}/s there were {} answers; {name} of fewer than {} is the largest of them. {}.",
             three_digits(step.rate),
-            show_count(step.report.total.succeeded),
+            show_count(step.report.total.requests()),
             show_count(needed),
             if step.report.load.is_replay() { "Replay a longer period" } else { "Measure longer (-d)" }
         );
     }
     let above = &steps[knee.map_or(0, |at| at + 1)..];
-    let failed = |step: &&Step| step.report.load.is_replay() && step.report.total.failed > 0;
-    if let Some(step) = above.iter().find(failed) {
+    if let Some((step, failures)) =
+        above.iter().find_map(|step| Some((step, step.report.describe_failures()?)))
+    {
         let remarks = step.report.remarks.join(" ");
-        let _ = writeln!(out, "note: at {}/s writes failed. {remarks}", show_count(step.rate as u64));
+        let _ = writeln!(out, "note: at {}/s, {failures}. {remarks}", show_count(step.rate as u64));
+    }
+    for step in steps.iter().filter(|step| !step.faults.is_empty()) {
+        let _ = writeln!(out, "FAILED at {}/s: {}", show_count(step.rate as u64), step.faults.join(" "));
     }
     if let Some(step) = above.iter().find(|step| step.verdict == Verdict::GeneratorLimits) {
         let _ = writeln!(
@@ -299,7 +311,8 @@ mod tests {
     /// Danger: a user quotes the knee of a search that was ended, or that the generator ended.
     #[test]
     fn the_table_says_what_limits_the_answer() {
-        let step = |rate, verdict| Step { rate, at_quantile: 1, verdict, report: report() };
+        let step =
+            |rate, verdict| Step { rate, at_quantile: 1, verdict, report: report(), faults: Vec::new() };
         let objective = Objective { quantile: 0.99, limit: 5_000_000 };
         let text = show(&[step(1e3, Verdict::Holds), step(2e3, Verdict::GeneratorLimits)], objective);
         assert!(
@@ -314,7 +327,8 @@ mod tests {
     /// Danger: the generator's limit is reported as the server's.
     #[test]
     fn a_generator_that_ends_the_search_makes_a_lower_bound() {
-        let step = |rate, verdict| Step { rate, at_quantile: 1, verdict, report: report() };
+        let step =
+            |rate, verdict| Step { rate, at_quantile: 1, verdict, report: report(), faults: Vec::new() };
         let objective = Objective { quantile: 0.99, limit: 5_000_000 };
         let (holds, limits) = (Verdict::Holds, Verdict::GeneratorLimits);
         let twice = [step(1e3, holds), step(2e3, limits), step(2e3, limits), step(4e3, Verdict::Misses)];
@@ -325,6 +339,29 @@ mod tests {
         assert!(bounded_by_generator(&[step(2e3, limits), step(2e3, holds)]).is_none());
     }
 
+    /// Danger: a lost write, or a verification that could not be done, only lowers the rate that is found.
+    #[test]
+    fn violation_or_missing_server_fails_the_search() {
+        let objective = Objective { quantile: 0.99, limit: 5_000_000 };
+        let mut violated = report();
+        violated.verification.get_or_insert_default().add_violation("a set is lost", String::new);
+        let mut gone = report();
+        gone.losses.server_gone = true;
+        let unread = run::Outcome { errors: vec!["Cannot read back.".to_owned()], ..run::Outcome::default() };
+        let plain = run::Outcome::default();
+        assert_eq!(judge_step(objective, 1e3, &plain, report()).verdict, Verdict::Holds);
+        for (outcome, report, words) in [
+            (&plain, violated, "a set is lost"),
+            (&plain, gone, "was gone"),
+            (&unread, report(), "read back"),
+        ] {
+            let step = judge_step(objective, 1e3, outcome, report);
+            assert_eq!(step.verdict, Verdict::Misses);
+            let text = show(&[step], objective);
+            assert!(text.contains("FAILED at 1,000/s") && text.contains(words), "{text}");
+        }
+    }
+
     /// Danger: a p99 of ten answers.
     #[test]
     fn quantile_with_too_few_samples_is_flagged() {
@@ -333,7 +370,8 @@ mod tests {
         assert_eq!(step_duration(2 * SECOND, 0.999, 0.1), 60 * SECOND);
         let mut few = report();
         few.total.succeeded = 99;
-        let step = Step { rate: 1.5, at_quantile: 1, verdict: Verdict::Holds, report: few };
+        let step =
+            Step { rate: 1.5, at_quantile: 1, verdict: Verdict::Holds, report: few, faults: Vec::new() };
         let text = show(&[step], Objective { quantile: 0.99, limit: 5_000_000 });
         assert!(text.contains("at 1.50/s there were 99 answers"), "{text}");
     }

@@ -335,6 +335,7 @@ pub(crate) fn collect(
                 let second = incomplete.entry(part.index).or_insert_with(|| empty_second(part.index));
                 second.warmup = part.index < first_counted;
                 second.response.add(&part.response).expect("equal bounds");
+                second.succeeded += part.succeeded;
                 second.failed += part.failed;
                 second.in_flight += part.in_flight;
                 next_of_core[core] = part.index + 1;

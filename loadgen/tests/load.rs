@@ -9,7 +9,11 @@ use fake::{Fake, Manner};
 use loadgen::{
     args::{Command, Invocation},
     measure::timeline::Second,
-    output::{compare, page::page, report::Report},
+    output::{
+        compare,
+        page::page,
+        report::{Latency, Report},
+    },
     run::{self, Watcher},
     scenario,
 };
@@ -57,7 +61,7 @@ impl<F: FnMut(&Second) -> bool> Watcher for Until<F> {
 fn successes(wanted: u64) -> impl FnMut(&Second) -> bool {
     let mut count = 0;
     move |second| {
-        count += if second.warmup { 0 } else { second.response.len() };
+        count += if second.warmup { 0 } else { second.succeeded };
         count >= wanted
     }
 }
@@ -117,6 +121,8 @@ fn a_server_that_stays_silent_ends_the_run() {
         |name| report.failures.iter().find(|failure| failure.name == name).map_or(0, |failure| failure.count);
     assert_eq!(failed("not answered in time"), 40, "4 connections x 10 in flight");
     assert_eq!(report.total.succeeded + 40 + failed("not sent in time"), 6_000, "rate x time");
+    let Latency { p50, max, .. } = report.total.response_ns;
+    assert!(p50 > 1_000_000_000 && max > 3_000_000_000, "most have waited for the end: {p50}, {max}");
     assert!((160..=240).contains(&report.total.succeeded), "{}", report.total.succeeded);
 }
 
@@ -250,6 +256,11 @@ fn scenario_with(line: &str, hosts: &str) -> scenario::ScenarioOutcome {
     scenario::run(named, &arguments, &Arc::default(), &mut Calls::default()).unwrap()
 }
 
+/// The maximum of a scenario's first latency, in nanoseconds.
+fn longest_wait(outcome: &scenario::ScenarioOutcome) -> u64 {
+    serde_json::to_value(outcome).unwrap()["latencies"][0]["latency_ns"]["max"].as_u64().unwrap()
+}
+
 /// Danger: one event that is lost hangs a scenario, or leaves it standing still and content.
 #[test]
 fn scenarios_go_on_without_the_events_that_never_come_and_name_them() {
@@ -267,6 +278,8 @@ fn scenarios_go_on_without_the_events_that_never_come_and_name_them() {
             let outcome = scenario_with(line, &Fake::start(Manner::LosesEvents).address);
             let shown = outcome.show();
             assert!(!outcome.is_clean() && shown.contains("watch event(s) never came"), "{shown}");
+            // The lock scenario ends before the timeout of an event.
+            assert!(line.starts_with("lock") || longest_wait(&outcome) >= 5_000_000_000, "{shown}");
             assert!(shown.contains("session 0x") && shown.contains(path), "{shown}");
             let honest = scenario_with(
                 &line.replace("9s", "1s").replace("3s", "1s"),
@@ -321,7 +334,8 @@ fn a_lost_setter_leaves_no_watcher_waiting() {
     // The server closes each connection after 200 requests, so this takes many reconnects.
     let report =
         load_until("--closed --mix watch -c 4 --in-flight 4 --warmup 0s", &fake.address, successes(10_000));
-    assert!(report.failures.iter().all(|failure| failure.name == "connection lost"), "{:?}", report.failures);
+    let causes = ["connection lost", "no connection"];
+    assert!(report.failures.iter().all(|failure| causes.contains(&&*failure.name)), "{:?}", report.failures);
 }
 
 /// Danger: operations that must wait (a second watch, a session without a connection) are left out, and another mix is

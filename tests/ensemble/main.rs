@@ -11,6 +11,7 @@
 mod beside_apache;
 mod harness;
 mod leadership;
+mod load_generator;
 mod machine;
 mod membership;
 mod overlap;

@@ -4,6 +4,7 @@ use crate::{
     connection::engine::Loss,
     measure::clock::{Nanos, SECOND},
 };
+use std::borrow::Cow;
 
 /// How long all sessions together may take to come up.
 const TIMEOUT: Nanos = 120 * SECOND;
@@ -38,13 +39,29 @@ impl Startup {
         self.last_loss = Some(why.clone());
     }
 
+    fn last_reason(&self) -> Cow<'static, str> {
+        self.last_loss.as_ref().map_or("no answer".into(), Loss::description)
+    }
+
+    /// The remark for the report, if sessions have opened only at a further attempt.
+    pub(crate) fn note(&self) -> Option<String> {
+        (self.refused > 0).then(|| {
+            format!(
+                "{} attempts to connect failed before the run (the last one: {}). Their sessions used the next \
+                 server, so check that every server in --hosts serves.",
+                self.refused,
+                self.last_reason()
+            )
+        })
+    }
+
     /// The error message, if the run must stop waiting for `all` sessions.
     pub(crate) fn failure(&self, all: usize, now: Nanos) -> Option<String> {
         let stands_still = self.refused > 0 && now.saturating_sub(self.last_opened_at) > STANDSTILL;
         if self.open_sessions == all || !(stands_still || now > TIMEOUT) {
             return None;
         }
-        let why = self.last_loss.as_ref().map_or("no answer".into(), Loss::description);
+        let why = self.last_reason();
         Some(format!(
             "only {} of {all} connections came up, {} tries ended early (the last one: {why}). A server closes \
              connections beyond its maxClientCnxns, which is 60 for each client address unless zoo.cfg says otherwise: \

@@ -3,7 +3,8 @@
 //! Each sending thread (a *core*) has a recorder, and the recorders are merged after the run. During the run,
 //! each sends the summary of every second to the collector in `run.rs`. *Service* time runs from the write of
 //! a request to its reply. *Response* time runs from when the request was meant to be sent, so it includes
-//! the wait behind a stalled server (no coordinated omission).
+//! the wait behind a stalled server (no coordinated omission). A request that fails counts in both with the
+//! time until its failure. Otherwise a server that stops answering would have the best latencies.
 
 use crate::{
     measure::{
@@ -27,6 +28,11 @@ pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX, SIGNIFICANT_DIGITS).expect("the bounds are constants")
 }
 
+/// A latency for a [`histogram`], whose lowest value is 1.
+pub(crate) fn elapsed(since: Nanos, now: Nanos) -> Nanos {
+    now.saturating_sub(since).max(1)
+}
+
 /// The measured part of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
@@ -41,6 +47,11 @@ impl Window {
         (self.from..self.until).contains(&at)
     }
 
+    /// Whether the warm-up is over at this time. Never true if the run was interrupted in its warm-up.
+    fn has_begun(&self, at: Nanos) -> bool {
+        self.from < self.until && at >= self.from
+    }
+
     pub(crate) fn seconds(&self) -> f64 {
         (self.until - self.from) as f64 / SECOND as f64
     }
@@ -49,10 +60,12 @@ impl Window {
 /// The measurements of one kind of operation.
 #[derive(Clone, Debug)]
 pub struct OperationRecord {
-    /// From the intended send to the reply.
+    /// From the intended send to the reply or the failure. Empty in a closed loop.
     pub response: Histogram<u64>,
-    /// From the actual send to the reply.
+    /// From the actual send to the reply or the failure.
     pub service: Histogram<u64>,
+    /// Answered successfully.
+    pub(crate) succeeded: u64,
     /// Answered with an error code, or not at all.
     pub failed: u64,
     /// The successes that count for the throughput. In an open loop, these are the replies that arrived
@@ -69,6 +82,7 @@ impl Default for OperationRecord {
         Self {
             response: histogram(),
             service: histogram(),
+            succeeded: 0,
             failed: 0,
             counted_for_rate: 0,
             counted_for_cpu: 0,
@@ -80,14 +94,10 @@ impl OperationRecord {
     pub(crate) fn add(&mut self, other: &Self) {
         self.response.add(&other.response).expect("equal bounds");
         self.service.add(&other.service).expect("equal bounds");
+        self.succeeded += other.succeeded;
         self.failed += other.failed;
         self.counted_for_rate += other.counted_for_rate;
         self.counted_for_cpu += other.counted_for_cpu;
-    }
-
-    /// Answered successfully.
-    pub(crate) fn succeeded(&self) -> u64 {
-        self.service.len()
     }
 }
 
@@ -95,7 +105,7 @@ impl OperationRecord {
 pub(crate) type CoreSecond = (usize, Second);
 
 pub(crate) fn empty_second(index: u64) -> Second {
-    Second { index, response: histogram(), failed: 0, in_flight: 0, warmup: false }
+    Second { index, response: histogram(), succeeded: 0, failed: 0, in_flight: 0, warmup: false }
 }
 
 #[derive(Debug)]
@@ -144,42 +154,72 @@ impl Recorder {
         self.measured.operations[operation as usize].get_or_insert_default()
     }
 
-    /// Records a success. Its latency counts if the request was due within the window, however late the reply
-    /// is.
+    /// Records a success. It counts if the request was due within the window, however late the reply is.
     #[inline]
     pub fn success(&mut self, operation: Operation, intended: Nanos, sent: Nanos, now: Nanos) {
-        let response = now.saturating_sub(intended).max(1);
-        self.second.response.saturating_record(response);
+        self.second.succeeded += 1;
         let (window, open_loop) = (self.window(), self.open_loop);
         if window.contains(now) {
             let record = self.record_of(operation);
             record.counted_for_cpu += 1;
             record.counted_for_rate += u64::from(open_loop);
         }
-        if window.contains(intended) {
+        let is_counted = window.contains(intended);
+        if is_counted {
             let record = self.record_of(operation);
+            record.succeeded += 1;
             record.counted_for_rate += u64::from(!open_loop);
-            record.service.saturating_record(now.saturating_sub(sent).max(1));
-            if open_loop {
-                record.response.saturating_record(response);
-            }
+        }
+        // In a closed loop, a late request of the warm-up has blocked those that would show the stall.
+        if is_counted || (!open_loop && intended < window.from && window.has_begun(now)) {
+            self.record_wait(operation, intended, Some(sent), now);
+        } else {
+            self.second.response.saturating_record(elapsed(intended, now));
         }
     }
 
-    /// Records a failure, under the name that the report shows.
-    pub fn failure(&mut self, operation: Operation, name: &str, intended: Nanos) {
+    /// Records an error reply, or a request that will get no reply, under the name that the report shows.
+    /// `sent` is `None` if the request was never sent.
+    ///
+    /// Every failure after the warm-up counts, also that of an earlier request. Such requests can fill the
+    /// connections of a frozen server, which then get no request of the window.
+    pub fn failure(
+        &mut self,
+        operation: Operation,
+        name: &str,
+        intended: Nanos,
+        sent: Option<Nanos>,
+        now: Nanos,
+    ) {
         self.second.failed += 1;
-        if self.window().contains(intended) {
-            self.record_of(operation).failed += 1;
-            *self.measured.errors.entry((operation, name.to_owned())).or_default() += 1;
+        if !self.window().has_begun(now) {
+            return self.second.response.saturating_record(elapsed(intended, now));
         }
+        self.record_wait(operation, intended, sent, now);
+        self.record_of(operation).failed += 1;
+        self.measured.warmup_failures += u64::from(intended < self.window().from);
+        *self.measured.errors.entry((operation, name.to_owned())).or_default() += 1;
     }
 
-    /// Records a request that will get no reply. In a closed loop it counts even if it was sent during the
-    /// warm-up, because it has blocked later requests.
-    pub(crate) fn unanswered(&mut self, operation: Operation, name: &str, intended: Nanos, now: Nanos) {
-        let counted = if self.open_loop { intended } else { intended.max(self.window().from.min(now)) };
-        self.failure(operation, name, counted);
+    /// Adds the time that a request has waited to the latencies of the run and of the current second.
+    #[inline]
+    pub(crate) fn record_wait(
+        &mut self,
+        operation: Operation,
+        intended: Nanos,
+        sent: Option<Nanos>,
+        now: Nanos,
+    ) {
+        let (response, open_loop) = (elapsed(intended, now), self.open_loop);
+        self.second.response.saturating_record(response);
+        let record = self.record_of(operation);
+        if open_loop {
+            record.response.saturating_record(response);
+        }
+        // A closed loop reports only service times, so they include the requests that it could not send.
+        if let Some(sent) = sent.or((!open_loop).then_some(intended)) {
+            record.service.saturating_record(elapsed(sent, now));
+        }
     }
 
     /// Counts the loss of an established connection, unless it happens during the warm-up.
@@ -227,6 +267,8 @@ pub struct Measured {
     pub operations: Vec<Option<Box<OperationRecord>>>,
     /// Failures by operation and name.
     pub errors: BTreeMap<(Operation, String), u64>,
+    /// The failures among `errors` whose requests were due in the warm-up.
+    pub(crate) warmup_failures: u64,
     /// How late requests left the generator for reasons of its own.
     pub(crate) lag: Histogram<u64>,
     /// Established connections that were lost after the warm-up, by reason.
@@ -242,6 +284,7 @@ impl Default for Measured {
         Self {
             operations: vec![None; Operation::ALL.len()],
             errors: BTreeMap::new(),
+            warmup_failures: 0,
             lag: histogram(),
             losses: BTreeMap::new(),
             notes: Vec::new(),
@@ -264,6 +307,7 @@ impl Measured {
         for (name, count) in other.losses {
             *self.losses.entry(name).or_default() += count;
         }
+        self.warmup_failures += other.warmup_failures;
         self.lag.add(&other.lag).expect("equal bounds");
         self.notes.extend(other.notes);
         self.notes.truncate(NOTES_LIMIT);
@@ -305,7 +349,7 @@ mod tests {
         recorder.success(Operation::Set, SECOND / 2, SECOND / 2, 2 * SECOND);
         let measured = recorder.finish();
         let (_, set) = measured.seen().next().unwrap();
-        assert_eq!(set.succeeded(), 1, "the request of the warm-up does not count");
+        assert_eq!(set.succeeded, 1, "the request of the warm-up does not count");
         assert!(set.response.max() >= 3 * SECOND - SECOND / 100);
         assert!(set.service.max() < SECOND + SECOND / 100);
         assert_eq!(set.counted_for_cpu, 1, "the CPU time of the window went to the one of the warm-up");
@@ -322,7 +366,7 @@ mod tests {
         }
         let measured = recorder.finish();
         let (_, set) = measured.seen().next().unwrap();
-        assert_eq!((set.counted_for_rate, set.succeeded()), (2_000, 6_000));
+        assert_eq!((set.counted_for_rate, set.succeeded), (2_000, 6_000));
     }
 
     /// Latencies of up to a minute keep three digits, which the report's percentiles need.
@@ -345,10 +389,50 @@ mod tests {
         let (mut recorder, _lines) = recorder(false);
         recorder.success(Operation::Get, SECOND / 2, SECOND / 2, SECOND + 1);
         recorder.success(Operation::Get, 2 * SECOND, 2 * SECOND, 3 * SECOND);
-        recorder.failure(Operation::Get, "NONODE (-101)", 2 * SECOND);
+        recorder.failure(Operation::Get, "NONODE (-101)", 2 * SECOND, Some(2 * SECOND), 2 * SECOND);
         let measured = recorder.finish();
         let (_, get) = measured.seen().next().unwrap();
-        assert_eq!((get.succeeded(), get.counted_for_rate, get.failed, get.counted_for_cpu), (1, 1, 1, 1));
+        assert_eq!((get.succeeded, get.counted_for_rate, get.failed, get.counted_for_cpu), (1, 1, 1, 1));
+    }
+
+    /// Danger: only the answered requests have latencies, so a frozen server looks fast.
+    #[test]
+    fn failed_request_counts_with_its_wait() {
+        // Whether the loop is open, the seconds of the due time and the send, then the longest response time
+        // and service time. Each request fails at 9 s.
+        for (is_open, due, sent, expected) in [
+            (true, 1, Some(2), (8, 7)),
+            (true, 1, None, (8, 0)),
+            (true, 0, Some(0), (9, 9)),
+            (false, 2, Some(2), (0, 7)),
+            (false, 2, None, (0, 7)),
+            (false, 0, Some(0), (0, 9)),
+        ] {
+            let (mut recorder, lines) = recorder(is_open);
+            recorder.failure(Operation::Set, "lost", due * SECOND, sent.map(|at| at * SECOND), 9 * SECOND);
+            let measured = recorder.finish();
+            let (_, set) = measured.seen().next().unwrap();
+            assert_eq!((set.response.max() / SECOND, set.service.max() / SECOND), expected, "{due} {sent:?}");
+            assert_eq!((set.succeeded, set.failed, set.counted_for_rate), (0, 1, 0));
+            assert_eq!(measured.warmup_failures, u64::from(due == 0));
+            let (_, second) = lines.recv().unwrap();
+            assert_eq!((second.succeeded, second.failed, second.response.max() / SECOND), (0, 1, 9 - due));
+        }
+    }
+
+    #[test]
+    fn failure_during_the_warmup_does_not_count() {
+        let (mut recorder, _lines) = recorder(true);
+        recorder.failure(Operation::Set, "lost", 0, Some(0), SECOND - 1);
+        assert_eq!(recorder.finish().seen().count(), 0);
+    }
+
+    /// Danger: a stall that begins in the warm-up blocks a closed loop, and is in no latency.
+    #[test]
+    fn closed_loop_counts_a_stall_that_began_in_the_warmup() {
+        let (mut recorder, _lines) = recorder(false);
+        recorder.success(Operation::Get, 0, 0, 2 * SECOND);
+        assert_eq!(recorder.finish().response_at(1.0) / SECOND, 2);
     }
 
     /// Danger: with a warm-up of 300 ms, the first 700 ms of the measurement are reported as warm-up.
@@ -376,7 +460,7 @@ mod tests {
         recorder.end_now(SECOND / 4);
         assert_eq!(recorder.window(), Window { from: SECOND / 4, until: SECOND / 4 });
         recorder.success(Operation::Set, SECOND / 8, SECOND / 8, SECOND / 4);
-        assert_eq!(recorder.finish().seen().map(|(_, record)| record.succeeded()).sum::<u64>(), 0);
+        assert_eq!(recorder.finish().seen().map(|(_, record)| record.succeeded).sum::<u64>(), 0);
     }
 
     #[test]

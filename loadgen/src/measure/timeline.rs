@@ -20,8 +20,10 @@ pub(crate) const ENTRIES_LIMIT: usize = 7_200;
 pub struct Second {
     /// The number of the second, from the start of the warm-up.
     pub index: u64,
-    /// The response times of the replies in this second.
+    /// The response times of the requests that succeeded or failed in this second.
     pub response: Histogram<u64>,
+    /// The successful requests.
+    pub succeeded: u64,
     /// The failed requests.
     pub failed: u64,
     /// In flight at its end.
@@ -47,12 +49,19 @@ pub struct Entry<Times = Vec<u8>> {
     pub failed: u64,
     /// In flight at its end.
     pub in_flight: u64,
-    /// Response times.
+    /// The response times of the requests that succeeded or failed.
     pub response_ns: Times,
 }
 
 fn one() -> u64 {
     1
+}
+
+impl<Times> Entry<Times> {
+    /// Whether a request has ended in it. Otherwise it has no response times.
+    pub(crate) fn has_requests(&self) -> bool {
+        self.succeeded + self.failed > 0
+    }
 }
 
 impl Entry {
@@ -100,7 +109,7 @@ impl Timeline {
             second: second.index,
             width: 1,
             warmup: second.warmup,
-            succeeded: second.response.len(),
+            succeeded: second.succeeded,
             failed: second.failed,
             in_flight: second.in_flight,
             response_ns: encode(&second.response)?,
@@ -163,7 +172,7 @@ mod tests {
     fn second(index: u64, warmup: bool, random: &mut fastrand::Rng) -> Second {
         let mut response = histogram();
         (0..50).for_each(|_| response.saturating_record(random.u64(100_000..50_000_000)));
-        Second { index, response, failed: index % 3, in_flight: index, warmup }
+        Second { index, response, succeeded: 50, failed: index % 3, in_flight: index, warmup }
     }
 
     /// Danger: hours of seconds fill the memory, or a run loses answers when they are put together.
@@ -203,7 +212,14 @@ mod tests {
         }
         let mut timeline = Timeline::new(0);
         timeline
-            .push(&Second { index: 0, response: response.clone(), failed: 0, in_flight: 0, warmup: false })
+            .push(&Second {
+                index: 0,
+                response: response.clone(),
+                succeeded: 0,
+                failed: 0,
+                in_flight: 0,
+                warmup: false,
+            })
             .unwrap();
         let entry = &timeline.entries()[0];
         assert!(entry.response_ns.len() < 6_000, "{} bytes", entry.response_ns.len());

@@ -5,7 +5,7 @@
 //! Blocks of one run are not independent, and miss the variation between runs. So the output warns of them,
 //! and budgets on changes use them only with `--by-blocks`. The test is the two-sided Mann-Whitney U test,
 //! which assumes no distribution of latencies. Holm's method corrects the p-values for testing several
-//! metrics. Counts of failures are not tested: any increase counts.
+//! metrics. Counts of failures are not tested: any increase in the worst run counts.
 
 use crate::{
     output::report::{Latency, Report, SCHEMA},
@@ -18,8 +18,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+mod allowance;
 mod ranks;
 
+pub use allowance::why_failed;
 pub(crate) use ranks::mann_whitney;
 
 /// A difference with a lower p-value is significant.
@@ -105,14 +107,15 @@ impl Metric {
         report.load.loop_kind == "closed" && outage > tail * report.seconds && outage * 1e9 > limit
     }
 
-    /// The mean of each block of measured seconds. An incomplete last block is left out.
+    /// The mean of each block of measured seconds. An incomplete last block is left out, and so are the
+    /// latencies of a second in which no request ended.
     fn blocks(self, report: &Report) -> Vec<f64> {
         let (mut blocks, mut width, mut sum) = (Vec::new(), 0, 0.0);
         for second in report.whole_seconds() {
             let value = match self {
                 Self::Rate => Some(second.succeeded as f64 / second.width as f64),
                 Self::Errors => Some(second.failed as f64 / second.width as f64),
-                _ => self.latency_in(&second.response_ns),
+                _ => self.latency_in(&second.response_ns).filter(|_| second.has_requests()),
             };
             let Some(value) = value else { continue };
             width += second.width;
@@ -133,6 +136,17 @@ impl Metric {
     }
 }
 
+/// What the limit of a [`Budget`] applies to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Basis {
+    /// The measurement itself, as in `p99>5ms`.
+    Absolute,
+    /// The change between two sets of runs, as in `p99>+10%`.
+    Change,
+    /// The share of a run's requests, as in `errors>1%`.
+    Share,
+}
+
 /// A limit on a change, such as `p99>+10%`, or on a measurement, such as `p99>5ms`.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Budget {
@@ -140,22 +154,32 @@ pub struct Budget {
     is_upper_limit: bool,
     /// Relative (0.1 for 10%) or, without a percent sign, absolute: nanoseconds, operations a second, a count.
     limit: f64,
-    limits_change: bool,
+    basis: Basis,
     text: String,
 }
 
 impl Budget {
+    fn limits_change(&self) -> bool {
+        self.basis == Basis::Change
+    }
+
+    /// Whether `value`, a measurement of the run `report`, is beyond the limit.
+    fn is_exceeded_in(&self, report: &Report, value: f64) -> bool {
+        let whole = if self.basis == Basis::Share { report.total.requests().max(1) } else { 1 };
+        self.is_exceeded_by(value / whole as f64)
+    }
+
     fn is_exceeded_by(&self, value: f64) -> bool {
         if self.is_upper_limit { value > self.limit } else { value < self.limit }
     }
 }
 
-/// Reads `p99>+10%`, `ops/s<-5%`, `p99>5ms` or `errors>0`.
+/// Reads `p99>+10%`, `ops/s<-5%`, `p99>5ms`, `errors>0` or `errors>1%`.
 pub fn budget(text: &str) -> Result<Budget, String> {
     let wrong = || {
         let names = Metric::ALL.map(Metric::name).join(", ");
         format!(
-            "`{text}` is not a budget; write what fails: a change such as p99>+10% or ops/s<-5%, or a limit such as p99>5ms, ops/s<40k or errors>0 (of {names})"
+            "`{text}` is not a budget; write what fails: a change such as p99>+10% or ops/s<-5%, or a limit such as p99>5ms, ops/s<40k, errors>10 or errors>1% (of {names})"
         )
     };
     let at = text.find(['<', '>']).ok_or_else(wrong)?;
@@ -178,11 +202,16 @@ pub fn budget(text: &str) -> Result<Budget, String> {
         (_, Metric::Errors | Metric::Reconnects) => return Err(wrong()),
         (_, _) => duration(number).map_err(|_| wrong())?.as_nanos() as f64,
     };
+    let basis = match metric {
+        _ if !relative => Basis::Absolute,
+        Metric::Errors if !number.starts_with(['+', '-']) => Basis::Share,
+        _ => Basis::Change,
+    };
     Ok(Budget {
         metric,
         is_upper_limit: text.as_bytes()[at] == b'>',
         limit: if relative { limit / 100.0 } else { limit },
-        limits_change: relative,
+        basis,
         text: text.to_owned(),
     })
 }
@@ -191,9 +220,9 @@ pub fn budget(text: &str) -> Result<Budget, String> {
 #[derive(Clone, Debug)]
 pub struct Comparison {
     pub(crate) metric: Metric,
-    /// Median of the first set.
+    /// The median of the first set. For a count of failures it is the highest, which a median would hide.
     pub before: f64,
-    /// Median of the second set.
+    /// The same of the second set.
     pub after: f64,
     /// Samples on each side: runs, or blocks of seconds where the runs are too few.
     pub samples: (usize, usize),
@@ -296,10 +325,14 @@ pub fn compare(before: &[Report], after: &[Report]) -> anyhow::Result<Vec<Compar
         let blocks = |set: &[Report]| Vec::from_iter(set.iter().flat_map(|report| metric.blocks(report)));
         let [first, second] =
             [before, after].map(|set| if runs_are_samples { values(set) } else { blocks(set) });
+        let summary = |set| match metric.counts_failures() {
+            true => values(set).into_iter().reduce(f64::max),
+            false => median(values(set)),
+        };
         Some(Comparison {
             metric,
-            before: median(values(before))?,
-            after: median(values(after))?,
+            before: summary(before)?,
+            after: summary(after)?,
             samples: (first.len(), second.len()),
             p: if metric.counts_failures() { None } else { mann_whitney(&first, &second) },
         })
@@ -403,7 +436,7 @@ pub(crate) fn table(lines: &[Comparison], runs: (usize, usize)) -> String {
 /// The metrics that have a budget on their change. They are the family of tests that Holm's method corrects.
 fn family<'a>(lines: &'a [Comparison], budgets: &[Budget]) -> Vec<&'a Comparison> {
     let limited = |line: &&Comparison| {
-        budgets.iter().any(|budget| budget.limits_change && budget.metric == line.metric)
+        budgets.iter().any(|budget| budget.limits_change() && budget.metric == line.metric)
     };
     lines.iter().filter(|line| !line.metric.counts_failures()).filter(limited).collect()
 }
@@ -415,7 +448,7 @@ pub(crate) fn ensure_enough_runs(
     budgets: &[Budget],
     blocks_are_enough: bool,
 ) -> anyhow::Result<()> {
-    let change = budgets.iter().find(|budget| budget.limits_change && !budget.metric.counts_failures());
+    let change = budgets.iter().find(|budget| budget.limits_change() && !budget.metric.counts_failures());
     if let Some(budget) = change {
         ensure!(
             blocks_are_enough || runs.0.min(runs.1) >= RUNS_ENOUGH,
@@ -453,7 +486,7 @@ pub(crate) fn ensure_enough_samples(lines: &[Comparison], budgets: &[Budget]) ->
 pub(crate) fn ensure_budgets_fit_one_run(budgets: &[Budget], server_is_named: bool) -> anyhow::Result<()> {
     for budget in budgets {
         ensure!(
-            !budget.limits_change,
+            !budget.limits_change(),
             "`{}` compares two runs; write a limit such as p99>5ms, or use loadgen compare",
             budget.text
         );
@@ -470,7 +503,7 @@ pub(crate) fn ensure_budgets_fit_one_run(budgets: &[Budget], server_is_named: bo
 pub fn exceeded_by_run(report: &Report, budgets: &[Budget]) -> anyhow::Result<Vec<String>> {
     let mut failed = Vec::new();
     for budget in budgets {
-        ensure!(!budget.limits_change, "`{}` compares two runs; use loadgen compare", budget.text);
+        ensure!(!budget.limits_change(), "`{}` compares two runs; use loadgen compare", budget.text);
         let value = budget.metric.value_in(report).with_context(|| {
             format!("`{}`: this run has no such measurement; the server's CPU time needs --pid", budget.text)
         })?;
@@ -479,7 +512,7 @@ pub fn exceeded_by_run(report: &Report, budgets: &[Budget]) -> anyhow::Result<Ve
         } else if budget.metric.hides_outage(report, budget.limit) && budget.is_upper_limit {
             let outage = report.losses.without_server_seconds;
             failed.push(format!("{}: there was no server for {outage:.1} s", budget.text));
-        } else if budget.is_exceeded_by(value) {
+        } else if budget.is_exceeded_in(report, value) {
             failed.push(format!("{}: it is {}", budget.text, budget.metric.show(value)));
         }
     }
@@ -488,10 +521,10 @@ pub fn exceeded_by_run(report: &Report, budgets: &[Budget]) -> anyhow::Result<Ve
 
 /// Describes the runs that have failed as a whole. No budget may pass with them, because a run without
 /// replies has good latencies.
-pub fn failed_runs(before: &[Report], after: &[Report]) -> Vec<String> {
+pub fn failed_runs(before: &[Report], after: &[Report], budgets: &[Budget]) -> Vec<String> {
     let describe = |name: &str, set: &[Report]| {
-        let why = |report: &Report| match report.failure_reason() {
-            None if report.total.succeeded == 0 => Some("nothing was answered"),
+        let why = |report: &Report| match why_failed(report, budgets) {
+            None if report.total.succeeded == 0 => Some("nothing was answered".to_owned()),
             why => why,
         };
         let each = set.iter().enumerate();
@@ -507,16 +540,17 @@ pub(crate) fn exceeded(lines: &[Comparison], budgets: &[Budget]) -> Vec<String> 
     let family = family(lines, budgets);
     let corrected = holm(&family);
     let mut failed = Vec::new();
-    for budget in budgets {
+    // `failed_runs` checks a share in each run.
+    for budget in budgets.iter().filter(|budget| budget.basis != Basis::Share) {
         let Some(line) = lines.iter().find(|line| line.metric == budget.metric) else {
             failed.push(format!("{}: the runs do not have this measurement", budget.text));
             continue;
         };
-        let value = if budget.limits_change { line.relative_change() } else { line.after };
+        let value = if budget.limits_change() { line.relative_change() } else { line.after };
         let p = family
             .iter()
             .zip(&corrected)
-            .find(|(other, _)| budget.limits_change && other.metric == line.metric)
+            .find(|(other, _)| budget.limits_change() && other.metric == line.metric)
             .and_then(|(_, p)| *p);
         if budget.is_exceeded_by(value) && p.is_none_or(|p| p < SIGNIFICANT) {
             failed.push(format!(
@@ -688,6 +722,15 @@ mod tests {
         assert!(words.contains("is named twice"), "{words}");
     }
 
+    /// Danger: the median hides the failures of a minority of the runs.
+    #[test]
+    fn failures_of_the_worst_run_are_compared() {
+        let mut after = vec![report(); 5];
+        after[3].total.failed = 1;
+        let lines = compare(&vec![report(); 5], &after).unwrap();
+        assert_eq!(exceeded(&lines, &[budget("errors>+0%").unwrap()]), ["errors>+0%: 0 to 1"]);
+    }
+
     /// Danger: many more failures count as noise, because there are few runs.
     #[test]
     fn failures_need_no_significance() {
@@ -709,7 +752,7 @@ mod tests {
         assert!(budget("p99").is_err());
         for (text, limit) in [("p99>5ms", 5e6), ("max>2s", 2e9), ("p50>700us", 7e5), ("ops/s<40k", 4e4)] {
             assert_eq!(
-                budget(text).map(|budget| (budget.limit, budget.limits_change)),
+                budget(text).map(|budget| (budget.limit, budget.limits_change())),
                 Ok((limit, false)),
                 "{text}"
             );

@@ -34,7 +34,8 @@ mod tests {
         response.saturating_record(1_000_000);
         let mut timeline = Timeline::new(1);
         for (index, warmup) in [(0, true), (1, false)] {
-            let second = Second { index, response: response.clone(), failed: 0, in_flight: 0, warmup };
+            let second =
+                Second { index, response: response.clone(), succeeded: 1, failed: 0, in_flight: 0, warmup };
             timeline.push(&second).unwrap();
         }
         let log = interval_log(&timeline).unwrap();

@@ -51,7 +51,7 @@ impl Watcher for Live {
         let quantile = |q| show_nanos(second.response.value_at_quantile(q));
         let text = format!(
             "{:>9} ops/s  p50 {:>8}  p99 {:>8}  p99.9 {:>8}  errors {}  in flight {}{}",
-            show_count(second.response.len()),
+            show_count(second.succeeded),
             quantile(0.5),
             quantile(0.99),
             quantile(0.999),

@@ -165,7 +165,7 @@ fn charts(report: &Report) -> Html {
     let fraction = report.load.warmup_seconds.fract() > 0.0;
     let warmup = report.timeline.iter().filter(|s| s.warmup && !(fraction && s.second == 0));
     let whole: Vec<&SecondResult> = warmup.chain(report.whole_seconds()).collect();
-    let answered: Vec<&SecondResult> = report.timeline.iter().filter(|second| second.succeeded > 0).collect();
+    let timed: Vec<&SecondResult> = report.timeline.iter().filter(|second| second.has_requests()).collect();
     let y_count: &dyn Fn(f64) -> String = &|y: f64| show_count(y.round() as u64);
     let y_time: &dyn Fn(f64) -> String = &|y: f64| show_nanos(y as u64);
     let x_name = match report.load.warmup_seconds {
@@ -187,10 +187,10 @@ fn charts(report: &Report) -> Html {
         &count_axes("operations a second"),
     );
     let latencies = [
-        line("p50", &answered, &|s| s.response_ns.p50 as f64),
-        line("p99", &answered, &|s| s.response_ns.p99 as f64),
-        line("p99.9", &answered, &|s| s.response_ns.p999 as f64),
-        line("max", &answered, &|s| s.response_ns.max as f64),
+        line("p50", &timed, &|s| s.response_ns.p50 as f64),
+        line("p99", &timed, &|s| s.response_ns.p99 as f64),
+        line("p99.9", &timed, &|s| s.response_ns.p999 as f64),
+        line("max", &timed, &|s| s.response_ns.max as f64),
     ];
     let in_flight = draw(&[line("in flight", &all, &|s| s.in_flight as f64)], &count_axes("requests"));
     // The error chart has all seconds, because timeouts are counted after the end of the measurement.

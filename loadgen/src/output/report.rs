@@ -14,7 +14,10 @@ use crate::{
 };
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt::Write};
+use std::{
+    collections::BTreeMap,
+    fmt::{self, Write},
+};
 
 /// Name and version of the JSON's schema.
 pub(crate) const SCHEMA: &str = "loadgen-run/1";
@@ -71,7 +74,7 @@ pub struct OperationResult {
     pub failed: u64,
     /// Successes a second whose answers came within the measured part.
     pub rate: f64,
-    /// From the intended send; in a closed loop the same as `service_ns`.
+    /// From the intended send to the reply or the failure; in a closed loop the same as `service_ns`.
     pub response_ns: Latency,
     /// From the actual send.
     pub service_ns: Latency,
@@ -81,6 +84,11 @@ pub struct OperationResult {
 }
 
 impl OperationResult {
+    /// The requests that have succeeded or failed.
+    pub(crate) fn requests(&self) -> u64 {
+        self.succeeded + self.failed
+    }
+
     /// A row of the table of operations. `latency` is the response time or the service time.
     pub(crate) fn cells(&self, name: &str, latency: &Latency) -> Vec<String> {
         let counts = [self.succeeded, self.rate.round() as u64, self.failed].map(show_count);
@@ -98,6 +106,12 @@ pub struct Failure {
     pub name: String,
     /// The number of such failures.
     pub count: u64,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} x {}", self.operation, self.name, show_count(self.count))
+    }
 }
 
 /// One second of the run. In a run of more than two hours, several seconds are merged.
@@ -256,7 +270,7 @@ impl Report {
             interrupted: outcome.interrupted,
             remarks: outcome.errors.iter().chain(&measured.notes).cloned().collect(),
         };
-        report.add_remarks(settings);
+        report.add_remarks(settings, measured.warmup_failures);
         report
     }
 
@@ -285,9 +299,20 @@ impl Report {
             Some("the server was gone at the end")
         } else if self.total.succeeded == 0 && self.total.failed > 0 {
             Some("nothing succeeded")
+        } else if !self.verified() {
+            Some("--verify has found violations")
         } else {
             None
         }
+    }
+
+    /// The number of failed requests and their causes, if there are any.
+    pub(crate) fn describe_failures(&self) -> Option<String> {
+        (self.total.failed > 0).then(|| {
+            let [failed, all] = [self.total.failed, self.total.requests()].map(show_count);
+            let causes = Vec::from_iter(self.failures.iter().map(Failure::to_string));
+            format!("{failed} of {all} requests failed ({})", causes.join(", "))
+        })
     }
 
     /// Whether the generator was so busy or late that the results show its limit instead of the server's.
@@ -296,10 +321,10 @@ impl Report {
     }
 
     /// Adds the caveats, for example that the generator was the bottleneck.
-    fn add_remarks(&mut self, settings: &Settings) {
+    fn add_remarks(&mut self, settings: &Settings, warmup_failures: u64) {
         let mut remarks = Vec::new();
         if self.interrupted {
-            let ended = if self.total.succeeded + self.total.failed == 0 {
+            let ended = if self.total.requests() == 0 {
                 "The run was ended before its measured part: there are no results."
             } else {
                 "The run was ended early."
@@ -335,7 +360,7 @@ impl Report {
             // rate. Allow for the requests that are still in flight at the end: one median service time, and
             // at most 5 %.
             Pace::Open { .. } => {
-                let wanted = (self.total.succeeded + self.total.failed) as f64 / self.seconds;
+                let wanted = (self.total.requests() - warmup_failures) as f64 / self.seconds;
                 let in_flight_share = (self.total.service_ns.p50 as f64 * 1e-9 / self.seconds).min(0.05);
                 if self.total.rate < (0.99 - in_flight_share) * wanted {
                     remarks.push(format!(
@@ -385,8 +410,8 @@ impl Report {
             }
             out.push('\n');
         }
-        for Failure { operation, name, count } in &self.failures {
-            let _ = writeln!(out, "error: {operation} {name} x {}", show_count(*count));
+        for failure in &self.failures {
+            let _ = writeln!(out, "error: {failure}");
         }
         if let Some(cpu) = self.server_cpu_ns_per_operation {
             let memory = self.server_resident_bytes.unwrap_or(0) as f64 / 1e6;
@@ -440,7 +465,7 @@ fn result(record: &OperationRecord, seconds: f64, open_loop: bool) -> OperationR
     // A closed loop has no schedule, so its response times are its service times.
     let response = if open_loop { &record.response } else { &record.service };
     OperationResult {
-        succeeded: record.succeeded(),
+        succeeded: record.succeeded,
         failed: record.failed,
         rate: record.counted_for_rate as f64 / seconds,
         response_ns: Latency::of(response),

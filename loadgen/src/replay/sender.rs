@@ -23,7 +23,7 @@ use crate::{
     workload::{
         layout::FILLER_BYTE,
         operation::{Mode, Operation, put_create, put_delete, put_multi_part, put_path, put_set},
-        traffic::SharedByCores,
+        traffic::{NOT_ANSWERED, SharedByCores},
     },
 };
 use bytes::BufMut;
@@ -281,13 +281,13 @@ impl CueSender {
         if matches!(cue.action, Action::Close(_)) {
             link.phase = Phase::Idle;
         }
+        let intended = if self.speed.is_some() { intended } else { sent };
         match (&mut self.stage, failure) {
             (Stage::Playing(recorder), None) => {
-                let intended = if self.speed.is_some() { intended } else { sent };
-                recorder.success(measured_operation(&cue), intended, sent, now);
+                recorder.success(measured_operation(&cue), intended, sent, now)
             }
             (Stage::Playing(recorder), Some(name)) => {
-                recorder.failure(measured_operation(&cue), name, intended);
+                recorder.failure(measured_operation(&cue), name, intended, Some(sent), now);
                 recorder
                     .add_note(format!("Cannot write {}.", describe_failure(&cue, &self.replay_root, name)));
             }
@@ -310,7 +310,10 @@ impl CueSender {
         let is_complete = next.is_none() && self.queued_bytes == 0 && !is_stopped;
         let is_stalled = self.queued_bytes > 0 && now.saturating_sub(self.progress_at) > self.stall_timeout;
         if is_stalled {
-            self.fail_stalled();
+            self.report_stall();
+        }
+        if is_stalled || is_stopped {
+            self.record_unanswered(is_stalled, now);
         }
         if is_complete || is_stalled || is_stopped {
             self.signals.is_complete.store(is_complete, Ordering::Release);
@@ -324,17 +327,31 @@ impl CueSender {
         Turn::Until(next.unwrap_or(Nanos::MAX).min(now + CHECK_EVERY))
     }
 
-    fn fail_stalled(&mut self) {
+    fn report_stall(&mut self) {
         let why = format!(
             "no server has answered for {} s. Check that the servers run, and that their maxClientCnxns is above \
              --connections",
             self.stall_timeout / SECOND
         );
         let Stage::Playing(recorder) = &mut self.stage else { return self.shared.fail(why) };
-        for queued in self.backlogs.iter().flat_map(|backlog| &backlog.queue) {
-            recorder.failure(measured_operation(&queued.cue), "not answered in time", queued.intended);
-        }
         recorder.add_note(format!("The replay was ended: {why}."));
+    }
+
+    /// Records how long the admitted cues have waited when the replay ends early. They fail only in a stall,
+    /// because an interrupted replay does not wait for its last replies.
+    fn record_unanswered(&mut self, is_stalled: bool, now: Nanos) {
+        let Stage::Playing(recorder) = &mut self.stage else { return };
+        for backlog in &self.backlogs {
+            for (at, queued) in backlog.queue.iter().enumerate() {
+                let (operation, sent) =
+                    (measured_operation(&queued.cue), (at < backlog.sent).then_some(queued.sent));
+                if is_stalled {
+                    recorder.failure(operation, NOT_ANSWERED, queued.intended, sent, now);
+                } else {
+                    recorder.record_wait(operation, queued.intended, sent, now);
+                }
+            }
+        }
     }
 
     fn is_sending(&self) -> bool {

@@ -1,7 +1,8 @@
 //! The fan-out scenarios: many sessions watch one znode. In each *round*, one session changes the znode, and
 //! every session gets the event and reads the znode again, which sets its next watch.
 //!
-//! Each round measures the time from the change to each event, to the last event, and to the last read.
+//! Each round measures the time from the change to each event, to the last event, and to the last read. An
+//! event or a read that never comes counts with the time for which it was awaited.
 
 use crate::{
     connection::{
@@ -12,7 +13,7 @@ use crate::{
     },
     measure::{
         clock::{MILLISECOND, Nanos, SECOND},
-        record::histogram,
+        record::{elapsed, histogram},
     },
     workload::{
         missing::{EVENT_TIMEOUT, MissingEvents},
@@ -108,7 +109,6 @@ pub struct FanOut<'a> {
     first_measured_change: Option<Nanos>,
     /// The finished rounds, including the warm-up.
     rounds_done: usize,
-    round_has_all_events: bool,
     stage: Stage,
     startup: Startup,
     /// For each link, whether its event of this round is still awaited.
@@ -149,7 +149,6 @@ impl<'a> FanOut<'a> {
             extent,
             first_measured_change: None,
             rounds_done: 0,
-            round_has_all_events: true,
             stage: Stage::Connecting,
             startup: Startup::default(),
             awaited: Vec::new(),
@@ -213,7 +212,7 @@ impl<'a> FanOut<'a> {
     }
 
     /// Counts the missing events, and lets their sessions read again without them.
-    fn time_out_events(&mut self, links: &Links) {
+    fn time_out_events(&mut self, links: &Links, set_at: Nanos, now: Nanos) {
         for (index, awaited) in self.awaited.iter_mut().enumerate() {
             if std::mem::take(awaited) {
                 self.missing.add(links.all[index].session.id, &self.path);
@@ -221,10 +220,19 @@ impl<'a> FanOut<'a> {
                 self.reads_pending += 1;
             }
         }
-        self.events_awaited = 0;
+        self.abandon_events(set_at, now);
         // Skip the rest of the warm-up. The run has failed anyway, and each further round could wait for the
         // timeout.
         self.rounds_done = self.rounds_done.max(WARMUP_ROUNDS);
+    }
+
+    /// Stops waiting for the remaining events of this round, and records their time so far.
+    fn abandon_events(&mut self, set_at: Nanos, now: Nanos) {
+        if self.events_awaited > 0 {
+            self.last_event = elapsed(set_at, now);
+            self.event_times.saturating_record_n(self.last_event, self.events_awaited as u64);
+            self.events_awaited = 0;
+        }
     }
 
     fn leave(&mut self, links: &mut Links, now: Nanos) -> Turn {
@@ -250,6 +258,12 @@ impl Load for FanOut<'_> {
         }
         let is_over = self.failure.is_some() || self.stop.load(Ordering::Relaxed);
         if is_over && self.stage != Stage::ClosingSessions {
+            if let Stage::Waiting { set_at, .. } = self.stage
+                && (self.failure.is_some() || self.missing.failure().is_some())
+            {
+                self.abandon_events(set_at, now);
+                self.rounds.push(Round { last_event: self.last_event, last_read: elapsed(set_at, now) });
+            }
             return self.leave(links, now);
         }
         match self.stage {
@@ -284,13 +298,11 @@ impl Load for FanOut<'_> {
                 if self.events_awaited > 0
                     && answered.is_some_and(|answered| now.saturating_sub(answered) > EVENT_TIMEOUT)
                 {
-                    self.time_out_events(links);
-                    self.round_has_all_events = false;
+                    self.time_out_events(links, set_at, now);
                     return Turn::Until(now);
                 }
                 if self.events_awaited == 0 && self.reads_pending == 0 {
-                    // A round with a missing event is not measured, because its time is the timeout.
-                    if std::mem::replace(&mut self.round_has_all_events, true) && !self.is_warming_up() {
+                    if !self.is_warming_up() {
                         self.rounds.push(Round { last_event: self.last_event, last_read: now - set_at });
                     }
                     self.rounds_done += 1;

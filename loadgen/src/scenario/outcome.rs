@@ -57,13 +57,11 @@ impl ScenarioOutcome {
         });
     }
 
-    /// Adds a plain run. Any failed operation in it fails the scenario.
-    pub(super) fn add_run(&mut self, label: &str, report: Report) {
-        for failure in &report.failures {
-            let words =
-                format!("{label}: {} {} x {}", failure.operation, failure.name, show_count(failure.count));
-            self.failures.push(words);
-        }
+    /// Adds a plain run, and the `errors` of the steps after its load. Any failure fails the scenario.
+    pub(super) fn add_run(&mut self, label: &str, (report, errors): (Report, Vec<String>)) {
+        let reason = report.failure_reason().map(str::to_owned);
+        let failures = report.failures.iter().map(ToString::to_string).chain(reason).chain(errors);
+        self.failures.extend(failures.map(|failure| format!("{label}: {failure}")));
         self.runs.push((label.to_owned(), report));
     }
 
@@ -73,7 +71,7 @@ impl ScenarioOutcome {
 
     /// Whether nothing failed.
     pub fn is_clean(&self) -> bool {
-        self.failures.is_empty() && self.runs.iter().all(|(_, report)| report.verified())
+        self.failures.is_empty()
     }
 
     /// The results as text.

@@ -11,11 +11,12 @@ use crate::{
     },
     measure::{
         clock::{MILLISECOND, Nanos, SECOND},
-        record::histogram,
+        record::{elapsed, histogram},
     },
     workload::{
         missing::{EVENT_TIMEOUT, MissingEvents},
         operation::{Mode, Operation, literal, put_create, put_delete, put_read},
+        traffic::NOT_ANSWERED,
     },
 };
 use hdrhistogram::Histogram;
@@ -23,7 +24,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
 };
-use zkfast_wire::{OpCode, Zxid, jute::Decoder, watch::WatcherEvent};
+use zkfast_wire::{ErrorCode, OpCode, Zxid, jute::Decoder, watch::WatcherEvent};
 
 const OVERDUE_CHECK_INTERVAL: Nanos = 200 * MILLISECOND;
 
@@ -31,6 +32,7 @@ const OVERDUE_CHECK_INTERVAL: Nanos = 200 * MILLISECOND;
 struct Contender {
     /// Name of its node, without the parent; empty while it has none.
     node: String,
+    /// Since when it waits for the lock, or for the reply to its release.
     queued_at: Nanos,
     /// Its watch on the predecessor, until the event arrives.
     watch: Option<PredecessorWatch>,
@@ -62,7 +64,7 @@ enum Stage {
     Running {
         until: Nanos,
     },
-    /// Each waiting contender checks once more whether it has missed an event.
+    /// Each waiting contender checks once more whether it has missed an event, and the last replies arrive.
     Settling {
         until: Nanos,
     },
@@ -84,8 +86,10 @@ pub struct Recipe {
     stop: Arc<AtomicBool>,
     /// The time for which the contenders ran.
     pub run_time: Nanos,
-    /// The times from the create of a znode to the acquisition of the lock.
+    /// The times from the create of a znode to the acquisition of the lock, or to a failure.
     pub waits: Histogram<u64>,
+    /// The acquisitions.
+    pub(crate) holds: u64,
     /// The times from a release to the next acquisition.
     pub(crate) hand_overs: Histogram<u64>,
     /// How often two contenders held one lock at the same time.
@@ -111,6 +115,7 @@ impl Recipe {
             stop,
             run_time: 0,
             waits: histogram(),
+            holds: 0,
             hand_overs: histogram(),
             overlaps: 0,
             missing: MissingEvents::default(),
@@ -175,6 +180,24 @@ impl Recipe {
         }
     }
 
+    fn end_wait(&mut self, index: usize, now: Nanos) {
+        let since = std::mem::replace(&mut self.contenders[index].queued_at, now);
+        self.waits.saturating_record(elapsed(since, now));
+    }
+
+    /// Ends the scenario. After a failure the locks may be stuck, so the unfinished waits count too.
+    fn leave(&mut self, links: &mut Links, now: Nanos) {
+        let unanswered: usize = links.all.iter().map(|link| link.in_flight.len()).sum();
+        if unanswered > 0 {
+            self.failures.push(format!("{unanswered} request(s) were {NOT_ANSWERED}"));
+        }
+        if !self.failures.is_empty() || self.missing.failure().is_some() {
+            (0..self.contenders.len()).for_each(|index| self.end_wait(index, now));
+        }
+        links.close_all(now);
+        self.stage = Stage::ClosingSessions { until: now + 10 * SECOND };
+    }
+
     /// The contender with the lowest number holds the lock. Any other watches its predecessor.
     fn decide(&mut self, link: &mut Link, names: &[impl AsRef<str>], now: Nanos) {
         let own = self.contenders[link.index].node.clone();
@@ -195,9 +218,10 @@ impl Recipe {
         if state.released_at > 0 {
             self.hand_overs.saturating_record(now.saturating_sub(state.released_at).max(1));
         }
-        self.waits.saturating_record(now.saturating_sub(self.contenders[link.index].queued_at).max(1));
         state.released_at = now;
         state.last_holder_node.clone_from(&own);
+        self.holds += 1;
+        self.end_wait(link.index, now);
         let path = format!("{parent}/{own}");
         let spec = RequestSpec::new(OpCode::Delete, Operation::Delete, now);
         link.request(now, spec, |out| put_delete(out, literal(&path)));
@@ -216,6 +240,7 @@ impl Load for Recipe {
                 links.connect_idle(links.all.len());
                 if self.startup.open_sessions() == links.all.len() {
                     self.stage = Stage::Running { until: now + self.duration };
+                    self.contenders.iter_mut().for_each(|contender| contender.queued_at = now);
                     self.links_to_queue = (0..links.all.len()).collect();
                 } else if let Some(why) = self.startup.failure(links.all.len(), now) {
                     self.failures.push(why);
@@ -240,10 +265,8 @@ impl Load for Recipe {
                 }
             }
             Stage::Settling { until } => {
-                let is_listing = |contender: &Contender| contender.is_listing;
-                if now >= until || !self.contenders.iter().any(is_listing) {
-                    links.close_all(now);
-                    self.stage = Stage::ClosingSessions { until: now + 10 * SECOND };
+                if now >= until || links.all.iter().all(|link| link.in_flight.is_empty()) {
+                    self.leave(links, now);
                 }
             }
             Stage::ClosingSessions { until } => {
@@ -258,6 +281,7 @@ impl Load for Recipe {
     fn ready(&mut self, link: &mut Link, now: Nanos) {
         self.startup.connected(now);
         if matches!(self.stage, Stage::Running { .. }) {
+            self.end_wait(link.index, now);
             self.links_to_queue.push(link.index);
         }
     }
@@ -291,7 +315,7 @@ impl Load for Recipe {
                 }
             }
             // The predecessor is already gone.
-            Operation::Watch => {
+            Operation::Watch if reply.code == ErrorCode::NO_NODE => {
                 self.contenders[link.index].watch = None;
                 if is_running {
                     self.list_children(link, now);

@@ -36,12 +36,13 @@ use std::{
 };
 
 /// A plain run with loadgen's arguments in `line`. The servers and the duration are the scenario's.
+/// Returns its report, and the errors of the steps after its load.
 pub(super) fn plain_run(
     line: &str,
     arguments: &ScenarioArgs,
     stop: &Arc<AtomicBool>,
     watcher: &mut dyn Watcher,
-) -> anyhow::Result<Report> {
+) -> anyhow::Result<(Report, Vec<String>)> {
     let words = std::iter::once("loadgen").chain(line.split(' '));
     let mut parsed = Invocation::try_parse_from(words)?.run;
     parsed.hosts = Some(arguments.hosts.clone());
@@ -53,7 +54,7 @@ pub(super) fn plain_run(
     parsed.pid.clone_from(&arguments.pid);
     let settings = parsed.settings()?;
     let outcome = run::run(&settings, stop.clone(), watcher)?;
-    Ok(Report::new(&settings, &outcome))
+    Ok((Report::new(&settings, &outcome), outcome.errors))
 }
 
 /// The servers, znodes and arguments of a scenario that has a load of its own.
@@ -122,7 +123,7 @@ impl ScenarioRun<'_> {
         let seconds = load.run_time.max(1) as f64 / SECOND as f64;
         outcome.add_latency("from the wish to the hold", &load.waits);
         outcome.add_latency("from the release to the next hold", &load.hand_overs);
-        outcome.add_measurement("held", load.waits.len() as f64 / seconds, "times a second");
+        outcome.add_measurement("held", load.holds as f64 / seconds, "times a second");
         if load.overlaps > 0 {
             outcome.add_failures([format!("two held one lock at the same time, {} times", load.overlaps)]);
         }
@@ -182,8 +183,7 @@ impl ScenarioRun<'_> {
             Ok(None)
         });
         let line = "-c 16 --writes 500/s";
-        let report = plain_run(line, self.arguments, self.stop, watcher)?;
-        outcome.add_run("the others", report);
+        outcome.add_run("the others", plain_run(line, self.arguments, self.stop, watcher)?);
         match expiry_watcher.join().map_err(|_| anyhow!("the thread that counts panicked"))?? {
             Some((first, last)) => {
                 outcome.add_measurement("the first expired after", first.as_secs_f64(), "s");

@@ -10,7 +10,7 @@ use crate::{
     },
     measure::{
         clock::{MILLISECOND, Nanos, SECOND},
-        record::histogram,
+        record::{elapsed, histogram},
     },
     workload::operation::{Mode, Operation, literal, put_create},
 };
@@ -49,7 +49,7 @@ pub(crate) struct Storm {
     startup: Startup,
     ephemerals: usize,
     stop: Arc<AtomicBool>,
-    /// From the cut to each session's return.
+    /// From the cut to each session's return, or to the timeout.
     pub(crate) reconnect_times: Histogram<u64>,
     /// The links that got a new session when they reconnected.
     pub(crate) expired: u64,
@@ -127,6 +127,10 @@ impl Load for Storm {
             }
         }
         if now > TIMEOUT {
+            if let Stage::Reconnecting { cut_at } = self.stage {
+                let absent = all - self.startup.open_sessions();
+                self.reconnect_times.saturating_record_n(elapsed(cut_at, now), absent as u64);
+            }
             self.failure.get_or_insert_with(|| {
                 format!("timed out: {} of {all} sessions are up", self.startup.open_sessions())
             });

@@ -51,6 +51,8 @@ const UNSENT_BYTES_LIMIT: usize = 128 << 20;
 const UNSENT_BYTES_EACH: usize = 64 << 10;
 /// The failure name for the requests that a closed loop cannot send.
 const NO_CONNECTION: &str = "no connection";
+/// The failure name for the requests that are still in flight after the drain.
+pub(crate) const NOT_ANSWERED: &str = "not answered in time";
 
 #[derive(Debug)]
 pub(crate) struct SharedByCores {
@@ -143,6 +145,8 @@ struct LinkState {
     sessions: usize,
     /// The watch cycles among `operations` that wait for a free znode to watch.
     waiting_watches: usize,
+    /// When the link lost its connection, until it has a new one.
+    lost_at: Option<Nanos>,
 }
 
 /// Work that a callback leaves for the next turn, because it needs another link than the callback's.
@@ -183,7 +187,6 @@ pub(crate) struct Traffic {
     startup: Startup,
     /// Bytes that may wait for space in the socket of a connection before it gets no more requests.
     unsent_limit: usize,
-    is_measuring: bool,
     in_flight: u64,
     next_regular_link: usize,
     next_session_link: usize,
@@ -230,7 +233,6 @@ impl Traffic {
             deferred: Vec::new(),
             startup: Startup::default(),
             unsent_limit: (UNSENT_BYTES_LIMIT / (cores * regular).max(1)).max(UNSENT_BYTES_EACH),
-            is_measuring: false,
             in_flight: 0,
             next_regular_link: 0,
             next_session_link: 0,
@@ -268,6 +270,9 @@ impl Traffic {
         links.connect_idle(self.regular);
         if self.startup.open_sessions() == self.regular {
             self.stage = Stage::Waiting;
+            if let Some(note) = self.startup.note() {
+                self.recorder.add_note(note);
+            }
             if self.shared.ready.fetch_add(1, Ordering::AcqRel) + 1 == self.shared.cores {
                 self.shared.begin.store(now + 5 * MILLISECOND, Ordering::Release);
             }
@@ -308,7 +313,7 @@ impl Traffic {
     /// Counts the requests that were due and could not be sent by the end of the run.
     fn fail_unsent(&mut self, now: Nanos) {
         while let Some(due) = self.schedule.take() {
-            self.recorder.failure(due.operation, "not sent in time", due.intended);
+            self.recorder.failure(due.operation, "not sent in time", due.intended, None, now);
         }
         self.stage = Stage::Draining { until: now };
     }
@@ -363,21 +368,21 @@ impl Traffic {
         self.deferred = later;
     }
 
-    /// At the start of a closed loop's measurement, counts the requests of the lost connections as failed.
-    /// Otherwise a connection that was lost during the warm-up would not appear in the report.
-    fn fail_requests_of_lost_links(&mut self, links: &Links) {
-        let plan = self.plan.clone();
-        let Pace::Closed { mix, in_flight } = &plan.pace else { return };
-        let from = self.recorder.window().from;
-        let gone = links.all[..self.regular].iter().filter(|link| !link.is_ready()).count();
-        for _ in 0..gone * in_flight {
-            self.recorder.failure(mix.next(&mut self.random), NO_CONNECTION, from);
+    /// Ends the time in which a regular link had no connection, if there was one. The requests that a closed
+    /// loop could not send meanwhile fail with that time. An open loop sends them later or on other links.
+    fn end_disconnection(&mut self, index: usize, now: Nanos) {
+        let Some(lost_at) = self.link_states[index].lost_at.take() else { return };
+        let Pace::Closed { mix, in_flight } = &self.plan.pace else { return };
+        if lost_at < self.until() && matches!(self.stage, Stage::Running | Stage::Draining { .. }) {
+            for _ in 0..*in_flight {
+                self.recorder.failure(mix.next(&mut self.random), NO_CONNECTION, lost_at, None, now);
+            }
         }
     }
 
     fn fail_unanswered(&mut self, link: u64, request: &InFlight, name: &str, now: Nanos) {
         if request.operation != Operation::Check {
-            self.recorder.unanswered(request.operation, name, request.intended, now);
+            self.recorder.failure(request.operation, name, request.intended, Some(request.sent), now);
         }
         self.mark_in_doubt(link, request);
     }
@@ -385,8 +390,13 @@ impl Traffic {
     /// Counts what is still unanswered and closes the sessions.
     fn leave(&mut self, links: &mut Links, now: Nanos) {
         for link in &mut links.all {
+            if link.index < self.regular {
+                self.end_disconnection(link.index, now);
+            } else if link.phase != Phase::Idle {
+                self.fail_handshake(link, NOT_ANSWERED, now);
+            }
             for request in link.in_flight.drain(..) {
-                self.fail_unanswered(link.number, &request, "not answered in time", now);
+                self.fail_unanswered(link.number, &request, NOT_ANSWERED, now);
             }
         }
         self.leave_watches(now);
@@ -419,10 +429,6 @@ impl Load for Traffic {
                 Turn::Until(begin)
             }
             Stage::Running => {
-                if !self.is_measuring && now >= self.recorder.window().from {
-                    self.is_measuring = true;
-                    self.fail_requests_of_lost_links(links);
-                }
                 self.run_deferred(links, now);
                 self.time_out_events(now);
                 self.recorder.tick(now, self.in_flight);
@@ -462,6 +468,7 @@ impl Load for Traffic {
         if link.index < self.regular {
             self.startup.connected(now);
             self.shared.presence.connected(now);
+            self.end_disconnection(link.index, now);
             self.deferred.push(Deferred::Refill(link.index));
             if let Some(witness) = &mut self.witness {
                 witness.session_opened(link.session.id);
@@ -510,9 +517,10 @@ impl Load for Traffic {
             if was_ready {
                 self.recorder.lost(why.name(), now);
                 self.shared.presence.lost(now);
+                self.link_states[link.index].lost_at = Some(now);
             }
             self.startup.lost(was_ready, why);
-            self.watches_lost(link.index, why);
+            self.watches_lost(link.index, why, now);
             let state = &mut self.link_states[link.index];
             (state.operations, state.waiting_watches) = (0, 0);
             state.has_ephemeral = false;

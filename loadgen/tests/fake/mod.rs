@@ -32,6 +32,8 @@ pub enum Manner {
     GoesBack,
     /// Each connection is closed after 200 requests.
     HangsUp,
+    /// After its 20th request, a connection is served again only to close its session.
+    IgnoresBusyConnections,
     /// Each 10th create is acknowledged and forgotten.
     ForgetsCreates,
     /// Each 10th create loses its data.
@@ -171,6 +173,12 @@ impl Fake {
                     continue;
                 };
                 served += 1;
+                if self.manner == Manner::IgnoresBusyConnections && served > 20 {
+                    let header = RequestHeader::decode(&mut Decoder::new(payload)).unwrap();
+                    if header.op != OpCode::CloseSession.to_i32() {
+                        continue;
+                    }
+                }
                 self.requests.fetch_add(1, Ordering::Relaxed);
                 last = self.answer(payload, session, &wire, &mut out)
                     || (self.manner == Manner::HangsUp && served >= 200);

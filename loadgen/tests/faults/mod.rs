@@ -2,15 +2,17 @@
 
 use crate::{
     fake::{Fake, Manner},
-    load,
+    load, longest_wait, scenario_with,
 };
+use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use loadgen::output::{
     compare::{self, budget},
     report::Report,
 };
 use std::{
-    fs::{File, OpenOptions},
+    fs::{self, File, OpenOptions},
     process::{Command, Stdio},
+    thread,
 };
 
 fn failed(report: &Report, name: &str) -> u64 {
@@ -35,10 +37,12 @@ fn a_closed_loop_without_a_server_has_failed() {
     assert!(report.losses.server_gone && report.failure_reason().is_some());
     assert!(is_over(&report, "p99>100ms") && is_over(&report, "errors>0"), "{:?}", report.total);
     assert!(!is_over(&report, "p99>10s"));
+    assert_eq!(failed(&report, "no connection"), 4, "{:?}", report.failures);
+    assert!(report.total.response_ns.max as f64 >= without * 1e9, "{:?}", report.total.response_ns);
     let remarks = report.remarks.join(" ");
     assert!(remarks.contains("no server for") && remarks.contains("has failed"), "{remarks}");
     // Such a run is no better than another, whatever the figures say.
-    assert_eq!(compare::failed_runs(std::slice::from_ref(&report), &[]).len(), 1);
+    assert_eq!(compare::failed_runs(std::slice::from_ref(&report), &[], &[]).len(), 1);
 }
 
 /// Danger: a server that dies in the warm-up leaves nothing to count, not even an error.
@@ -51,7 +55,7 @@ fn a_server_that_dies_in_the_warmup_is_seen() {
     assert_eq!((report.total.succeeded, failed(&report, "no connection")), (0, 12), "{:?}", report.failures);
     assert!((0.99..=1.01).contains(&report.losses.without_server_seconds), "{:?}", report.losses);
     assert!(is_over(&report, "errors>0") && report.failure_reason().is_some());
-    assert_eq!(compare::failed_runs(&[], &[report]).len(), 1);
+    assert_eq!(compare::failed_runs(&[], &[report], &[]).len(), 1);
 }
 
 /// The same of one that stands still: its connections stay, and what was sent in the warm-up is never answered.
@@ -63,6 +67,93 @@ fn a_server_that_stands_still_from_the_warmup_on_is_seen() {
     let report = load(line, &fake.address);
     assert_eq!((report.total.succeeded, failed(&report, "not answered in time")), (0, 12));
     assert_eq!(report.failure_reason(), Some("nothing succeeded"));
+}
+
+/// A healthy server, and one that stops answering at its 5th set. Returns their connect string.
+fn one_of_two_freezes() -> String {
+    let fakes = [Manner::Honest; 2].map(Fake::start);
+    // Both need the znodes, because the generator creates them on only one.
+    for fake in &fakes {
+        load("--writes 100/s -c 1 --znodes 10 -d 10ms --warmup 0s --keep", &fake.address);
+    }
+    fakes[1].at_set(5, |fake| fake.stall(true));
+    format!("{},{}", fakes[0].address, fakes[1].address)
+}
+
+/// Danger: the answers of the healthy server are all that the outputs and the exit code show.
+#[test]
+fn frozen_server_shows_in_every_output_and_fails_the_run() {
+    let runs = [
+        ("", 1, "allow some with --fail-if 'errors>N'"),
+        ("--fail-if errors>10", 1, "raise --fail-if 'errors>10'"),
+        ("--fail-if errors>100% --fail-if p99>1s", 1, "over budget: p99>1s"),
+        ("--fail-if errors>100%", 0, "set not answered in time x"),
+    ];
+    let runs = runs.map(|(budgets, code, words)| {
+        thread::spawn(move || {
+            let home = tempfile::tempdir().unwrap();
+            let check =
+                |line: &str, code, words| crate::replays::check(home.path(), line.trim(), code, &[words]);
+            let load =
+                "--writes 200/s -c 2 --znodes 10 -d 1s --warmup 0s --drain 2s --keep --json a --hlog log";
+            check(&format!("--hosts {} {load} {budgets}", one_of_two_freezes()), code, words);
+            let report = crate::replays::report(home.path(), "a");
+            assert_eq!(report.total.succeeded + report.total.failed, 200, "rate x time");
+            let drain_ns = 2_000_000_000;
+            assert!(report.total.response_ns.p90 >= drain_ns && report.total.service_ns.p90 >= drain_ns);
+            let last = report.timeline.last().unwrap();
+            assert!(last.failed == report.total.failed && last.response_ns.max >= drain_ns, "{last:?}");
+            let log = fs::read(home.path().join("log")).unwrap();
+            let has_wait = |entry| matches!(entry, Ok(LogEntry::Interval(second)) if second.max() >= 2_000.0);
+            assert!(IntervalLogIterator::new(&log).any(has_wait));
+            fs::copy(home.path().join("a"), home.path().join("b")).unwrap();
+            check(&format!("compare a b {budgets}"), code, if code == 0 { "errors" } else { words });
+        })
+    });
+    runs.into_iter().for_each(|run| run.join().unwrap());
+}
+
+/// Danger: requests of the warm-up fill the frozen server's connections, so that no measured request fails.
+#[test]
+fn open_loop_counts_the_warmup_requests_that_stay_unanswered() {
+    let line = "--writes 200/s -c 2 --in-flight 3 --znodes 10 -d 500ms --warmup 3s --drain 2s --keep";
+    let report = load(line, &one_of_two_freezes());
+    assert!(failed(&report, "not answered in time") >= 3, "{:?}", report.failures);
+    assert!(report.total.response_ns.max > 2_500_000_000, "{:?}", report.total.response_ns);
+}
+
+/// Danger: a `session` operation has no request in flight during its handshake, and is counted nowhere.
+#[test]
+fn unanswered_handshakes_are_failures() {
+    let fake = Fake::start(Manner::Honest);
+    fake.at_set(20, |fake| fake.stall(true));
+    let line = "--rate 200/s --mix set=1,session=1 -c 4 --znodes 10 -d 1s --warmup 0s --drain 200ms --keep";
+    let report = load(line, &fake.address);
+    assert_eq!(report.total.succeeded + report.total.failed, 200, "rate x time: {:?}", report.failures);
+}
+
+/// Danger: a lock scenario ends before its connections time out, and reports only the holds before the freeze.
+#[test]
+fn lock_scenario_with_unanswered_requests_fails() {
+    let fake = Fake::start(Manner::IgnoresBusyConnections);
+    let outcome = scenario_with("lock -c 4 -d 3s", &fake.address);
+    let shown = outcome.show();
+    assert!(!outcome.is_clean() && shown.contains("were not answered in time"), "{shown}");
+    assert!(longest_wait(&outcome) >= 5_000_000_000, "{shown}");
+}
+
+/// Danger: a server in `--hosts` is down, and the report reads like that of all servers.
+#[test]
+fn server_that_is_down_from_the_start_is_noted() {
+    let [up, down] = [Manner::Honest; 2].map(Fake::start);
+    down.shut();
+    let hosts = format!("{},{}", up.address, down.address);
+    let report = load("--writes 100/s -c 2 --znodes 2 -d 100ms --warmup 0s", &hosts);
+    assert!(
+        report.remarks.iter().any(|remark| remark.contains("attempts to connect")),
+        "{:?}",
+        report.remarks
+    );
 }
 
 /// Danger: the request whose reply bears another's number is counted nowhere and stays in flight for ever.

@@ -4,12 +4,18 @@
 mod sample_log;
 
 use crate::fake::{Fake, Manner};
-use loadgen::output::report::Report;
+use clap::Parser;
+use loadgen::{
+    args::Invocation,
+    output::{live::Live, report::Report},
+    replay::Recording,
+};
 use sample_log::{ROUND, source};
 use std::{
     fs,
     path::Path,
     process::{Command, Stdio},
+    sync::{Arc, atomic::AtomicBool},
     thread,
     time::Duration,
 };
@@ -22,7 +28,7 @@ fn command(home: &Path, words: &str) -> Command {
 
 /// Asserts the exit code, and that the output has each of `texts`.
 #[track_caller]
-fn check(home: &Path, words: &str, code: i32, texts: &[&str]) -> String {
+pub fn check(home: &Path, words: &str, code: i32, texts: &[&str]) -> String {
     let ended = command(home, words).output().unwrap();
     let text = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
     assert_eq!(ended.status.code(), Some(code), "{words}: {text}");
@@ -30,7 +36,7 @@ fn check(home: &Path, words: &str, code: i32, texts: &[&str]) -> String {
     text
 }
 
-fn report(home: &Path, name: &str) -> Report {
+pub fn report(home: &Path, name: &str) -> Report {
     serde_json::from_slice(&fs::read(home.join(name)).unwrap()).unwrap()
 }
 
@@ -80,8 +86,23 @@ fn lost_writes_are_reported() {
     let words =
         |manner| format!("replay data --hosts {} --speed max -c 1 --keep", Fake::start(manner).address);
     check(home.path(), &words(Manner::WrongNumbers), 1, &["protocol error"]);
+    let allowed = format!("{} --fail-if errors>100%", words(Manner::WrongNumbers));
+    check(home.path(), &allowed, 0, &["protocol error"]);
     let examples = "\"\": expected (length, version, children, ephemeral) (200, 1, 0, false)";
     check(home.path(), &format!("{} --verify", words(Manner::ForgetsSets)), 1, &["VIOLATION", examples]);
+}
+
+/// Danger: the writes that a frozen server never answers are missing from the latencies.
+#[test]
+fn stalled_writes_count_with_their_wait() {
+    let (home, fake) = (source([0; 5]), Fake::start(Manner::Honest));
+    fake.at_set(50, |fake| fake.stall(true));
+    let words = ["loadgen", "--hosts", &fake.address, "--keep", "--session-timeout", "3s"];
+    let settings = Invocation::parse_from(words).run.replay_settings().unwrap();
+    let stop = Arc::<AtomicBool>::default();
+    let recording = Recording::open(&home.path().join("data"), None, None, &stop, &mut Live::Quiet).unwrap();
+    let (_, report) = recording.run(&settings, Some(1.0), &stop, &mut Live::Quiet).unwrap();
+    assert!(report.total.failed > 0 && report.total.response_ns.p90 >= 1_000_000_000, "{:?}", report.total);
 }
 
 /// Danger: half of a log is replayed as if it were all, or the user is not told what to name.

@@ -56,7 +56,7 @@ impl<F: FnMut(&Second) -> bool> Watcher for Until<F> {
 fn successes(wanted: u64) -> impl FnMut(&Second) -> bool {
     let mut count = 0;
     move |second| {
-        count += if second.warmup { 0 } else { second.response.len() };
+        count += if second.warmup { 0 } else { second.succeeded };
         count >= wanted
     }
 }
@@ -192,7 +192,7 @@ fn a_server_that_dies_leaves_the_results_of_the_run() {
     let mut seconds_without = 0;
     let kill = |second: &Second| {
         seconds_without += u32::from(server.is_none());
-        if let Some(server) = server.take_if(|_| !second.response.is_empty()) {
+        if let Some(server) = server.take_if(|_| second.succeeded > 0) {
             server.kill();
         }
         seconds_without > 1

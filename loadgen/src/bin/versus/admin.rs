@@ -44,7 +44,11 @@ pub fn measure(
     let hosts = server.hosts.clone();
     let group = Group::standalone(server, hosts);
     let settings = settings_of(&format!("--writes {sets_a_second}/s --poisson --in-flight 100 -c 32"))?;
-    let sets = |pair, measure| load(&settings, &group, pair, WARMUP, measure);
+    let sets = |pair, measure| {
+        let sample = load(&settings, &group, pair, WARMUP, measure)?;
+        ensure!(sample.unanswered == 0, "{} sets were not answered; see {}", sample.unanswered, group.logs());
+        Ok(sample)
+    };
     sets(0, lengths.warmup_min.max(WARMUP))?;
     let (mut samples, mut rates) = ([const { Vec::new() }; 3], Vec::new());
     for pair in 1..=ROUNDS_A_PAIR * lengths.pairs {

@@ -474,7 +474,7 @@ pub fn run_prepared(settings: &Settings, group: &Group) -> anyhow::Result<Sample
     let (mut warmed_up, before_mb) = (WarmedUp::now(group), group.resident_mb()?);
     let outcome = run::run_laid_out(settings, Arc::default(), &mut warmed_up)?;
     let report = Report::new(settings, &outcome);
-    // Timeouts in an open loop are not an error here: the lower rate shows that the server cannot keep up.
+    // Timeouts in an open loop do not end the comparison: they show that the server cannot keep up.
     if report.failures.iter().any(|failure| !(is_open && failure.name.ends_with("in time"))) {
         let failures = show_failures(&report.failures, &report.losses.reasons);
         let (name, count) = (group.product.name(), report.total.failed);
@@ -494,6 +494,7 @@ pub fn run_prepared(settings: &Settings, group: &Group) -> anyhow::Result<Sample
         cpu_us,
         cpu_ns: outcome.spent.server_cpu.unwrap_or(0),
         writes: writes.map(|result| result.succeeded).sum(),
+        unanswered: report.total.failed,
         threads_us: [pipeline, clients, all.saturating_sub(pipeline + clients)]
             .map(|part| cpu_us * part as f64 / all.max(1) as f64),
         p50_ms: latency.p50 as f64 / 1e6,

@@ -21,6 +21,8 @@ pub struct Sample {
     pub cpu_ns: u64,
     /// Successful writes; a multi is one.
     pub writes: u64,
+    /// The requests of an open loop that were not sent or not answered in time. The latencies include them.
+    pub unanswered: u64,
     /// `cpu_us` by thread: zkfast's pipeline, its client cores, and all other threads.
     pub threads_us: [f64; 3],
     /// Context switches of the servers' threads, per operation.
@@ -149,6 +151,19 @@ pub fn show_row(title: &str, row: &Row, names: [&str; 2], compared: &Compared<Sa
         meets_goals &= holds;
         results.push(format!("{} keeps up: {}", names[1], verdict(holds)));
     }
+    // The first side may be overloaded, which is a result of the comparison.
+    for (side, samples) in samples.iter().enumerate() {
+        let unanswered: u64 = samples.iter().map(|s| s.unanswered).sum();
+        if unanswered > 0 {
+            let mark = if side == 1 { format!(": {}", verdict(false)) } else { String::new() };
+            results.push(format!(
+                "{} left {} requests unanswered{mark}",
+                names[side],
+                show_count(unanswered)
+            ));
+            meets_goals &= side == 0;
+        }
+    }
     let _ = writeln!(out, "| {title} | ratio | {} |||||||||", results.join(", "));
     (out, meets_goals)
 }
@@ -168,6 +183,22 @@ mod tests {
         {
             let (lines, _) = show_row("", &Row { kind, ..crate::rows::ROWS[0] }, ["a", "b"], &compared);
             assert!(lines.contains(expected), "{lines}");
+        }
+    }
+
+    /// Danger: the medians hide a measurement in which a server stopped answering.
+    #[test]
+    fn unanswered_requests_are_shown_and_fail_the_second_side() {
+        for (side, expected) in
+            [(0, "a left 7 requests unanswered |"), (1, "b left 7 requests unanswered: **FAIL**")]
+        {
+            let mut samples = [(); 2].map(|()| vec![Sample::default(); 3]);
+            samples[side][0].unanswered = 7;
+            let compared =
+                Compared { samples, warmups: [crate::warmup::WarmupEnd::Flat(std::time::Duration::ZERO); 2] };
+            let row = Row { goal: crate::rows::NO_GOAL, ..crate::rows::ROWS[0] };
+            let (lines, meets_goals) = show_row("", &row, ["a", "b"], &compared);
+            assert!(lines.contains(expected) && meets_goals == (side == 0), "{lines}");
         }
     }
 

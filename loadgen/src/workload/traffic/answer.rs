@@ -1,7 +1,7 @@
 //! Handles the replies of the generated load: records their latencies and failures, passes them to the
 //! [`Witness`](crate::workload::verify::Witness) of `--verify`, and starts the next request.
 
-use super::{Traffic, WATCHED_FROM, issue::DELETES};
+use super::{LinkState, Traffic, WATCHED_FROM, issue::DELETES};
 use crate::{
     connection::{
         engine::Loss,
@@ -29,13 +29,14 @@ impl Traffic {
             _ => reply.code,
         };
         let is_well_formed = !code.is_ok() || self.is_well_formed(request, reply);
+        let InFlight { intended, sent, .. } = *request;
         match request.operation {
             Operation::Check => return self.check_answered(link, request, reply),
-            operation if !is_well_formed => self.recorder.failure(operation, MALFORMED, request.intended),
-            operation if code.is_ok() => {
-                self.recorder.success(operation, request.intended, request.sent, now);
+            operation if !is_well_formed => {
+                self.recorder.failure(operation, MALFORMED, intended, Some(sent), now)
             }
-            operation => self.recorder.failure(operation, &code.to_string(), request.intended),
+            operation if code.is_ok() => self.recorder.success(operation, intended, sent, now),
+            operation => self.recorder.failure(operation, &code.to_string(), intended, Some(sent), now),
         }
         if !is_well_formed {
             self.mark_in_doubt(link.number, request);
@@ -177,13 +178,19 @@ impl Traffic {
         }
     }
 
-    /// Handles a `session` operation whose connection has failed.
-    pub(super) fn session_lost(&mut self, link: &mut Link, why: &Loss, now: Nanos) {
+    /// Fails the `session` operation of this link if it is still in its handshake. After that, its
+    /// closeSession is in flight, and fails like any other request.
+    pub(super) fn fail_handshake(&mut self, link: &Link, name: &str, now: Nanos) {
         if link.in_flight.is_empty() {
-            let intended = self.link_states[link.index].session_intended;
-            self.recorder.unanswered(Operation::Session, why.name(), intended, now);
+            let LinkState { session_intended, session_began, .. } = self.link_states[link.index];
+            self.recorder.failure(Operation::Session, name, session_intended, Some(session_began), now);
             self.in_flight -= 1;
         }
+    }
+
+    /// Handles a `session` operation whose connection has failed.
+    pub(super) fn session_lost(&mut self, link: &mut Link, why: &Loss, now: Nanos) {
+        self.fail_handshake(link, why.name(), now);
         link.phase = Phase::Idle;
         self.session_over(link.index);
     }

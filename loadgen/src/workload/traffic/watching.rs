@@ -248,10 +248,10 @@ impl Traffic {
     }
 
     /// A connection that watches is gone, and its watches with it.
-    pub(super) fn watches_lost(&mut self, link: usize, why: &Loss) {
+    pub(super) fn watches_lost(&mut self, link: usize, why: &Loss, now: Nanos) {
         for at in link * self.watches.per_link..(link + 1) * self.watches.per_link {
             if let CycleState::Fired { at: set_at, .. } = self.watches.cycles[at].state {
-                self.recorder.failure(Operation::Event, why.name(), set_at);
+                self.recorder.failure(Operation::Event, why.name(), set_at, Some(set_at), now);
             }
             self.watches.end(at);
         }
@@ -267,7 +267,7 @@ impl Traffic {
             if let CycleState::Fired { at: set_at, answered: Some(answered) } = self.watches.cycles[at].state
                 && now.saturating_sub(answered) > EVENT_TIMEOUT
             {
-                self.event_missing(at, set_at, now.saturating_sub(answered));
+                self.event_missing(at, set_at, answered, now);
                 self.deferred.push(Deferred::Completed(at / self.watches.per_link));
             }
         }
@@ -278,7 +278,7 @@ impl Traffic {
         for at in 0..self.watches.cycles.len() {
             match self.watches.cycles[at].state {
                 CycleState::Fired { at: set_at, answered: Some(answered) } => {
-                    self.event_missing(at, set_at, now.saturating_sub(answered));
+                    self.event_missing(at, set_at, answered, now);
                 }
                 // An unanswered request is already counted as a failure of its own.
                 CycleState::Fired { answered: None, .. }
@@ -291,13 +291,13 @@ impl Traffic {
         }
     }
 
-    fn event_missing(&mut self, at: usize, set_at: Nanos, waited: Nanos) {
+    fn event_missing(&mut self, at: usize, set_at: Nanos, answered: Nanos, now: Nanos) {
         self.watches.end(at);
-        self.recorder.failure(Operation::Event, MISSING_EVENT_FAILURE, set_at);
+        self.recorder.failure(Operation::Event, MISSING_EVENT_FAILURE, set_at, Some(set_at), now);
         let words = format!(
             "{}: no event within {} of the answer to the set",
             self.watched_path(at),
-            crate::units::show_nanos(waited)
+            crate::units::show_nanos(now.saturating_sub(answered))
         );
         if let Some(witness) = &mut self.witness {
             witness.findings.add_violation("a watch never fired", || words.clone());
