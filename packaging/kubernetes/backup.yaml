@@ -42,7 +42,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: zkfast:0.7.0
+              image: zkfast:0.8.0
               workingDir: /backups
               # Old backups are deleted only after the new one is verified. `backup` refuses to replace `latest` if the
               # ensemble has lost its data. `verify` exits with 3 if the tree is too large to compare its digests.

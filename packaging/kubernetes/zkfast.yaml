@@ -81,7 +81,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: zkfast
-          image: zkfast:0.7.0
+          image: zkfast:0.8.0
           # The pod zkfast-0 is server 1.
           command:
             - sh
