@@ -31,14 +31,6 @@ def apache(*java: str) -> list[str]:
     return [*java, "-cp", APACHE_JARS, APACHE_MAIN]
 
 
-def apache_3_9_jars() -> list[Path]:
-    """The directory 3.9 has only the libraries that differ from those of the newest Apache."""
-    newest = (TOOLS / "apache/lib").iterdir()
-    shared = [jar for jar in newest if not jar.name.startswith(("zookeeper", "jetty"))]
-    by_name = {jar.name: jar for jar in [*shared, *(TOOLS / "apache/3.9").iterdir()]}
-    return list(by_name.values())
-
-
 def write_properties(path: str, properties: dict[str, object]) -> str:
     Path(path).write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
     return path
