@@ -527,7 +527,10 @@ impl Tree {
             let counters = ChildCounters { pzxid: current.pzxid.max(zxid), ..current };
             self.digests.update_ascii_offset(&node, -1);
             self.digests.replace_applied_crc(node.crc(), 0);
-            self.digests.apply_counters(&parent, counters, parent_crc);
+            // The counters stay the same if this transaction has already deleted a sibling.
+            if counters != current {
+                self.digests.apply_counters(&parent, counters, parent_crc);
+            }
             (event_acl(&node), event_acl(&parent), node.owner(), bytes, counters)
         };
         node.delete(zxid, counters);
@@ -618,11 +621,15 @@ impl Tree {
         let count = self.owned.count_of(context.session);
         changes.reserve_exact(count);
         self.znodes.reserve_retired(count);
+        // Taking the whole set is cheaper than removing each path from it.
+        let mut unlisted = self.owned.take(context.session).peekable();
         for path in paths {
+            // Apache lists the paths in any order. Those that stay in `unlisted` are then found missing.
+            unlisted.next_if(|owned| **owned == **path);
             // In a replay, the node may be missing (P30).
             let _ = self.apply_delete(context, path, changes);
         }
-        self.delete_ephemerals(context.session, context.zxid, changes);
+        self.delete_ephemerals(unlisted, context.zxid, changes);
         self.sessions.remove(context.session);
     }
 }

@@ -6,6 +6,7 @@
 
 use crate::{Change, ChangeKind, Changes, Tree, owned::Owner};
 use bytestring::ByteString;
+use std::iter::Peekable;
 use zkfast_wire::{OpCode, SessionId, TxnHeader, Zxid, jute};
 
 /// The most bytes of paths that the record lists. Every server, also Apache's, deletes the session's other
@@ -22,7 +23,7 @@ impl Tree {
     }
 
     /// The applied ephemerals of a session, without those that a prepared transaction deletes or replaces.
-    pub(crate) fn remaining_ephemerals(&self, session: SessionId) -> impl Iterator<Item = &str> {
+    fn remaining_ephemerals(&self, session: SessionId) -> impl Iterator<Item = &str> {
         self.owned.ephemerals(session).filter(move |path| {
             let pending = self.overlay.get(self.znodes.key(path));
             pending.is_none_or(|pending| pending.exists && pending.owner == Owner::Session(session))
@@ -57,9 +58,13 @@ impl Tree {
         self.overlay.put_session(session, zxid, false);
     }
 
-    /// Deletes the ephemerals that the session still owns, in path order.
-    pub(crate) fn delete_ephemerals(&mut self, session: SessionId, zxid: Zxid, changes: &mut Changes) {
-        let mut paths = self.owned.take(session).peekable();
+    /// Deletes those of a closed session's ephemerals that still exist.
+    pub(crate) fn delete_ephemerals(
+        &mut self,
+        mut paths: Peekable<impl Iterator<Item = Box<str>>>,
+        zxid: Zxid,
+        changes: &mut Changes,
+    ) {
         let mut group: Vec<Box<str>> = Vec::new();
         while paths.peek().is_some() {
             group.extend(paths.by_ref().take(PREFETCHED));

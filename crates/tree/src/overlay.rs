@@ -6,6 +6,9 @@
 //! The overlay is a ring buffer with one entry for each change of a znode, in zxid order. Hash chains, newest
 //! first, find the entries by path. An entry is removed when its transaction is applied. The entries of a
 //! transaction are also its [plan](crate::plan).
+//!
+//! A second set of chains finds the creates of ephemerals by session. No request visits all entries: with
+//! thousands of requests in flight, that would take quadratic time.
 
 use crate::{
     acl::NodeAcl,
@@ -107,6 +110,15 @@ impl Entry {
     pub(crate) fn key(&self) -> Key<'_> {
         Key { path: &self.path, hash: self.hash }
     }
+
+    /// The owner of the ephemeral that this entry creates, if it creates one.
+    #[inline(always)]
+    fn creating_session(&self) -> Option<SessionId> {
+        match (self.action, self.pending.owner) {
+            (PlannedAction::Create { .. }, Owner::Session(session)) => Some(session),
+            _ => None,
+        }
+    }
 }
 
 /// An entry in its hash chain.
@@ -126,6 +138,12 @@ pub(crate) struct Overlay {
     ring: Box<[Option<Linked>]>,
     /// By the low bits of a path's hash: the number of the chain's newest entry.
     chains: Box<[u64]>,
+    /// The chains of the entries that create ephemerals, one for each position in the ring. By a hash of the
+    /// session: the number of the chain's newest entry.
+    session_chains: Box<[u64]>,
+    /// By the position of such an entry: the number of the next older one in its chain. It is kept apart
+    /// from the ring, so that other writes do not pay for it.
+    older_of_session: Box<[u64]>,
     /// The number of entries that were removed.
     popped: u64,
     /// The number of the newest entry.
@@ -135,8 +153,9 @@ pub(crate) struct Overlay {
     /// Prepared creations and closings of sessions: true while the session lives.
     sessions: HashMap<SessionId, (Zxid, bool)>,
     session_order: VecDeque<(Zxid, SessionId)>,
-    /// An upper bound for the entries that hold a prepared ephemeral.
-    ephemeral_entries: usize,
+    /// The work of all searches, in entries.
+    #[cfg(test)]
+    visits: std::cell::Cell<usize>,
 }
 
 impl Overlay {
@@ -157,8 +176,16 @@ impl Overlay {
         hash as usize & self.chains.len().wrapping_sub(1)
     }
 
+    /// Session ids are consecutive, and Fibonacci hashing spreads such numbers evenly.
+    fn session_chain(&self, session: SessionId) -> usize {
+        let hash = session.0.cast_unsigned().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        ((u128::from(hash) * self.session_chains.len() as u128) >> u64::BITS) as usize
+    }
+
     #[inline(always)]
     fn at(&self, number: u64) -> &Linked {
+        #[cfg(test)]
+        self.visits.update(|visits| visits + 1);
         self.ring[self.position(number)].as_ref().expect("an entry that has not left")
     }
 
@@ -183,16 +210,8 @@ impl Overlay {
     }
 
     /// Records that transaction `zxid`, which has no plan, leaves the node as `pending`.
-    pub(crate) fn put(&mut self, key: Key<'_>, zxid: Zxid, pending: PendingZnode) {
-        if let Some(position) = self.find(key).map(|number| self.position(number))
-            && let Some(Linked { entry, .. }) = &mut self.ring[position]
-            && entry.zxid == zxid
-        {
-            entry.pending = pending;
-            return;
-        }
-        let (path, action) = (key.path.into(), PlannedAction::Unplanned);
-        self.push(Entry { zxid, path, hash: key.hash, action, crc_before: 0, pending });
+    pub(crate) fn put(&mut self, (path, hash): (ByteString, u64), zxid: Zxid, pending: PendingZnode) {
+        self.push(Entry::new(zxid, path, hash, PlannedAction::Unplanned, pending));
     }
 
     /// Adds an entry, which becomes the last one of its path.
@@ -201,10 +220,19 @@ impl Overlay {
         if self.pushed - self.popped == self.ring.len() as u64 {
             self.grow();
         }
-        self.ephemeral_entries += usize::from(matches!(entry.pending.owner, Owner::Session(_)));
         self.pushed += 1;
-        let (position, chain) = (self.position(self.pushed), self.chain(entry.hash));
-        let older = std::mem::replace(&mut self.chains[chain], self.pushed);
+        self.link(self.pushed, entry);
+    }
+
+    /// Stores an entry, as the newest of its chains.
+    #[inline(always)]
+    fn link(&mut self, number: u64, entry: Entry) {
+        let (position, chain) = (self.position(number), self.chain(entry.hash));
+        if let Some(session) = entry.creating_session() {
+            let newest = &mut self.session_chains[self.session_chain(session)];
+            self.older_of_session[position] = std::mem::replace(newest, number);
+        }
+        let older = std::mem::replace(&mut self.chains[chain], number);
         // The position is free, so nothing leaks. An assignment would build the entry elsewhere first, in
         // case dropping the old value panics.
         std::mem::forget(self.ring[position].replace(Linked { entry, older }));
@@ -216,11 +244,10 @@ impl Overlay {
         let capacity = (2 * self.ring.len()).max(CAPACITY_MIN);
         let mut old = std::mem::replace(&mut self.ring, (0..capacity).map(|_| None).collect());
         self.chains = vec![0; capacity * CHAINS_PER_POSITION].into();
+        (self.session_chains, self.older_of_session) = (vec![0; capacity].into(), vec![0; capacity].into());
         for number in self.popped + 1..=self.pushed {
             let Linked { entry, .. } = old[number as usize % old.len()].take().expect("a full ring");
-            let (position, chain) = (self.position(number), self.chain(entry.hash));
-            self.ring[position] =
-                Some(Linked { entry, older: std::mem::replace(&mut self.chains[chain], number) });
+            self.link(number, entry);
         }
     }
 
@@ -273,25 +300,31 @@ impl Overlay {
         self.session_order.push_back((zxid, session));
     }
 
-    /// The path of each entry, oldest first.
-    pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
-        (self.popped + 1..=self.pushed).map(|number| &*self.at(number).entry.path)
+    /// The numbers of a chain's entries, newest first.
+    fn walk(&self, newest: Option<&u64>, older: impl Fn(u64) -> u64) -> impl Iterator<Item = u64> {
+        let pending = |number: u64| (number > self.popped).then_some(number);
+        std::iter::successors(newest.copied().and_then(pending), move |number| pending(older(*number)))
     }
 
-    /// The prepared ephemerals of a session, in path order.
-    pub(crate) fn ephemerals_of(&self, session: SessionId) -> Vec<&str> {
-        if self.ephemeral_entries == 0 {
-            return Vec::new();
-        }
-        let is_owned = |pending: &PendingZnode| pending.exists && pending.owner == Owner::Session(session);
-        let mut paths: Vec<&str> = (self.popped + 1..=self.pushed)
+    /// The paths of the ephemerals whose creation by this session is prepared. A later entry may delete or
+    /// replace them.
+    pub(crate) fn ephemerals_created_by(&self, session: SessionId) -> impl Iterator<Item = &ByteString> {
+        let newest = self.session_chains.get(self.session_chain(session));
+        self.walk(newest, |number| self.older_of_session[self.position(number)])
             .map(|number| &self.at(number).entry)
-            .filter(|entry| is_owned(&entry.pending) && self.get(entry.key()).is_some_and(is_owned))
-            .map(|entry| &*entry.path)
-            .collect();
-        paths.sort_unstable();
-        paths.dedup();
-        paths
+            .filter(move |entry| entry.creating_session() == Some(session))
+            .map(|entry| &entry.path)
+    }
+
+    /// The paths of the children that plans create or delete below `parent`, newest first. Every other
+    /// entry that is visited yields `None`, so that the caller can limit the work.
+    pub(crate) fn changed_children(&self, parent: Key<'_>) -> impl Iterator<Item = Option<&str>> {
+        let newest = self.chains.get(self.chain(parent.hash));
+        self.walk(newest, |number| self.at(number).older).map(move |number| {
+            let Entry { action, path, .. } = &self.at(number).entry;
+            let is_parent = matches!(action, PlannedAction::Parent) && **path == *parent.path;
+            is_parent.then(|| &*self.at(number + 1).entry.path)
+        })
     }
 
     /// Removes the entries up to transaction `zxid`, which has been applied.
@@ -313,11 +346,8 @@ impl Overlay {
                 self.sessions.remove(&session);
             }
         }
-        if self.popped == self.pushed {
-            self.ephemeral_entries = 0;
-            if self.ring.len() > CAPACITY_KEPT {
-                (self.ring, self.chains) = Default::default();
-            }
+        if self.popped == self.pushed && self.ring.len() > CAPACITY_KEPT {
+            (self.ring, self.chains, self.session_chains, self.older_of_session) = Default::default();
         }
     }
 
@@ -328,6 +358,10 @@ impl Overlay {
                 self.ring[self.position(self.pushed)].take_if(|last| last.entry.zxid == zxid)
         {
             self.chains[self.chain(entry.hash)] = older;
+            if let Some(session) = entry.creating_session() {
+                self.session_chains[self.session_chain(session)] =
+                    self.older_of_session[self.position(self.pushed)];
+            }
             self.pushed -= 1;
         }
     }
@@ -335,5 +369,106 @@ impl Overlay {
     /// Whether the newest entry belongs to this transaction.
     pub(crate) fn ends_with(&self, zxid: Zxid) -> bool {
         self.pushed > self.popped && self.at(self.pushed).entry.zxid == zxid
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Tree, TreeConfig, WriteRequest};
+    use bytes::{Bytes, BytesMut};
+    use zkfast_wire::{
+        Acl, OpCode, Request, SessionId, Txn, TxnHeader, Zxid, keeper::KeeperOperation,
+        request::CreateRequest,
+    };
+
+    const SESSIONS: i64 = 500;
+    const OWNED: usize = 6;
+    /// A change looks its znode up a few times, and some of the hash chains are not empty.
+    const VISITS_PER_ZNODE_MAX: usize = 20;
+
+    fn header(tree: &Tree, session: i64, kind: OpCode) -> TxnHeader {
+        let zxid = Zxid(tree.last_prepared.0 + 1);
+        TxnHeader { session: SessionId(session), cxid: 0, zxid, time_ms: 0, kind }
+    }
+
+    fn prepare(tree: &mut Tree, session: i64, request: &Request<'_>) -> Bytes {
+        let TxnHeader { session, cxid, zxid, time_ms, kind: op } = header(tree, session, request.op());
+        let (write, mut record) =
+            (WriteRequest { session, cxid, zxid, time_ms, op, request, identities: &[] }, BytesMut::new());
+        assert!(tree.prepare(&write, &mut record).error.is_ok());
+        record.freeze()
+    }
+
+    fn create(path: String, flags: i32) -> Request<'static> {
+        let acl = Some(vec![Acl::OPEN]);
+        Request::Create(
+            OpCode::Create,
+            CreateRequest { path: path.into(), data: None, acl, flags, ttl_ms: None },
+        )
+    }
+
+    fn owned_paths(session: i64) -> impl Iterator<Item = String> {
+        (0..OWNED).map(move |number| format!("/{session}/{number}"))
+    }
+
+    /// Each session has a parent with its ephemerals. The first `applied_count` of each are applied, and the
+    /// others pending. Before each pending one, a multi that creates an ephemeral has failed.
+    fn crowded_tree(applied_count: usize) -> Tree {
+        let mut tree = Tree::new(TreeConfig::default());
+        for session in 1..=SESSIONS {
+            let owned = owned_paths(session).take(applied_count).map(|path| create(path, 1));
+            for request in
+                [Request::CreateSession(1), create(format!("/{session}"), 0)].into_iter().chain(owned)
+            {
+                let record = prepare(&mut tree, session, &request);
+                tree.apply(&record).unwrap();
+            }
+        }
+        for session in 1..=SESSIONS {
+            for path in owned_paths(session).skip(applied_count) {
+                prepare(&mut tree, session, &Request::Multi(vec![create("/twice".into(), 1); 2]));
+                prepare(&mut tree, session, &create(path, 1));
+            }
+        }
+        tree.overlay.visits.take();
+        tree
+    }
+
+    #[track_caller]
+    fn assert_visits_are_linear(tree: &Tree) {
+        let visits_per_znode = tree.overlay.visits.get() / (SESSIONS as usize * OWNED);
+        assert!(
+            visits_per_znode <= VISITS_PER_ZNODE_MAX,
+            "{visits_per_znode} entries for each deleted znode"
+        );
+    }
+
+    /// Danger: sessions that end together take quadratic time, or leave their pending ephemerals unlisted.
+    #[test]
+    fn close_visits_only_the_entries_of_its_session() {
+        for applied_count in [0, OWNED / 2, OWNED] {
+            let mut tree = crowded_tree(applied_count);
+            for session in 1..=SESSIONS {
+                let record = prepare(&mut tree, session, &Request::CloseSession);
+                let paths = Some(owned_paths(session).map(Into::into).collect());
+                assert_eq!(Txn::decode_record(&record).unwrap().1, Txn::CloseSession { paths });
+            }
+            assert_visits_are_linear(&tree);
+        }
+    }
+
+    /// Danger: each recursive remove searches all pending changes for the children that are not applied yet.
+    #[test]
+    fn recursive_remove_visits_only_the_entries_of_its_subtree() {
+        for applied_count in [0, OWNED / 2, OWNED] {
+            let mut tree = crowded_tree(applied_count);
+            for session in 1..=SESSIONS {
+                let (top, header) = (format!("/{session}"), header(&tree, session, OpCode::Multi));
+                let remove = KeeperOperation::remove_recursive(&top, u32::MAX);
+                tree.prepare_keeper(&header, &[remove], &[], &mut BytesMut::new());
+                assert!(tree.prepared_znode(&top).is_none());
+            }
+            assert_visits_are_linear(&tree);
+        }
     }
 }

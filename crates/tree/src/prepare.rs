@@ -19,6 +19,7 @@ use crate::{
     znodes::{Bookmark, Key, NodeRef},
 };
 use bytes::{BufMut, Bytes, BytesMut};
+use bytestring::ByteString;
 use parts::Preparation;
 use zkfast_wire::{
     Acl, ErrorCode, Id, OpCode, Perms, Request, SessionId, StatPersisted, TxnHeader, Zxid, jute, not_a_write,
@@ -128,7 +129,7 @@ impl Tree {
             let mut pending = PendingZnode { data_bytes: text.len(), ..node.pending() };
             (pending.stat.version, pending.stat.mzxid, pending.stat.mtime_ms) =
                 (-1, write.zxid, write.time_ms);
-            tree.overlay.put(key, write.zxid, pending);
+            tree.overlay.put((key.path.into(), key.hash), write.zxid, pending);
             jute::put_text(out, path::CONFIG);
             jute::put_text(out, text);
             out.put_i32(-1);
@@ -333,33 +334,35 @@ impl Tree {
         let node = self.find(key).ok_or(ErrorCode::NO_NODE)?;
         require(node.children() == 0, ErrorCode::NOT_EMPTY)?;
         require(!matches!(node.pending().owner, Owner::Session(_)), ErrorCode::BAD_VERSION)?;
-        let parent_key = self.znodes.key(parent_path);
-        let parent = self.find(parent_key).ok_or(ErrorCode::NO_NODE)?;
-        let (parent, node) = (parent.pending(), node.pending());
-        self.put_delete(write.zxid, (parent_key, parent), (key, node));
+        let mut node = node.pending();
+        self.put_parent_of_deleted(write.zxid, parent_path, 1)?;
+        self.track_delete(write.zxid, path, &mut node);
+        self.overlay.put((path.into(), key.hash), write.zxid, node);
         jute::put_text(out, path);
         Ok(())
     }
 
-    /// Records a deletion by a transaction that has no plan.
-    fn put_delete(&mut self, zxid: Zxid, parent: (Key<'_>, PendingZnode), node: (Key<'_>, PendingZnode)) {
-        let ((parent_key, mut parent), (key, mut node)) = (parent, node);
-        self.track_delete(zxid, (parent_key.path, &mut parent), (key.path, &mut node));
-        self.overlay.put(parent_key, zxid, parent);
-        self.overlay.put(key, zxid, node);
+    /// Records that a transaction without a plan deletes `count` children of a node.
+    fn put_parent_of_deleted(&mut self, zxid: Zxid, path: &str, count: i32) -> Result<(), ErrorCode> {
+        let key = self.znodes.key(path);
+        let mut parent = self.find(key).ok_or(ErrorCode::NO_NODE)?.pending();
+        self.track_deleted_children(zxid, path, &mut parent, count);
+        self.overlay.put((path.into(), key.hash), zxid, parent);
+        Ok(())
     }
 
-    /// Prepares a deletion in the node, its parent, the digest and the quota.
-    fn track_delete(
-        &mut self,
-        zxid: Zxid,
-        (parent_path, parent): (&str, &mut PendingZnode),
-        (path, node): (&str, &mut PendingZnode),
-    ) {
+    /// Prepares the deletion of `count` children in their parent and the digest.
+    #[inline(always)]
+    fn track_deleted_children(&mut self, zxid: Zxid, path: &str, parent: &mut PendingZnode, count: i32) {
         let before = parent.stat;
-        parent.children -= 1;
+        parent.children -= count;
         parent.stat.pzxid = zxid;
-        self.track_stat_change(parent_path, &before, parent);
+        self.track_stat_change(path, &before, parent);
+    }
+
+    /// Prepares a deletion in the node, the digest and the quota.
+    #[inline(always)]
+    fn track_delete(&mut self, zxid: Zxid, path: &str, node: &mut PendingZnode) {
         self.digests.replace_prepared_crc(node.crc, 0);
         self.prepare_quota(zxid, path, UsageChange { count: -1, bytes: -(node.data_bytes as i64) });
         (node.exists, node.acl) = (false, None);
@@ -392,7 +395,7 @@ impl Tree {
         pending.stat.aversion = aversion;
         pending.acl = Some(self.acls.intern(&fixed));
         self.track_stat_change(key.path, &before, &mut pending);
-        self.overlay.put(key, write.zxid, pending);
+        self.overlay.put((key.path.into(), key.hash), write.zxid, pending);
         jute::put_text(out, &set.path);
         Acl::encode_list(&fixed, out);
         out.put_i32(aversion);
@@ -401,32 +404,43 @@ impl Tree {
 
     /// S7: the leader lists the ephemerals to delete, including those of prepared transactions.
     fn prepare_close_session(&mut self, write: &WriteRequest<'_>, out: &mut BytesMut) {
-        let mut paths: Vec<String> = self.remaining_ephemerals(write.session).map(str::to_owned).collect();
-        paths.extend(self.overlay.ephemerals_of(write.session).into_iter().map(str::to_owned));
+        let WriteRequest { session, zxid, .. } = *write;
+        let applied = self.owned.ephemerals(session).map(ByteString::from);
+        let mut paths: Vec<_> = applied.chain(self.overlay.ephemerals_created_by(session).cloned()).collect();
         paths.sort_unstable();
         paths.dedup();
-        // J6: paths that would make the record too long are left out. Each server deletes the session's other
-        // ephemerals after the listed ones (P18).
-        let mut bytes = 0;
-        let fits = |path: &&String| {
-            bytes += path.len() + 4;
-            bytes <= self.config.list_bytes_max()
-        };
-        let listed = paths.iter().take_while(fits).count();
-        jute::put_count(out, listed);
-        for path in &paths[..listed] {
-            jute::put_text(out, path);
-        }
-        for path in &paths {
-            let key = self.znodes.key(path);
-            let parent_key = self.znodes.key(path::parent(path).unwrap_or(path::ROOT));
-            let node = self.find(key).map(|node| node.pending());
-            let parent = self.find(parent_key).map(|parent| parent.pending());
-            if let (Some(node), Some(parent)) = (node, parent) {
-                self.put_delete(write.zxid, (parent_key, parent), (key, node));
+        let count_at = out.len();
+        out.put_i32(0);
+        let (mut bytes, mut listed) = (0, 0_i32);
+        // Consecutive siblings change their parent once.
+        let mut paths = paths.into_iter().peekable();
+        while let Some(first) = paths.peek() {
+            let parent = path::parent(first).unwrap_or(path::ROOT).to_owned();
+            let mut deleted = 0;
+            while let Some(path) = paths.next_if(|path| path::parent(path).unwrap_or(path::ROOT) == parent) {
+                let key = self.znodes.key(&path);
+                let (hash, node) = (key.hash, self.find(key).map(|node| node.pending()));
+                let Some(mut node) = node.filter(|node| node.owner == Owner::Session(session)) else {
+                    continue;
+                };
+                // J6: paths that would make the record too long are left out. Each server deletes the
+                // session's other ephemerals after the listed ones (P18).
+                bytes += path.len() + 4;
+                if bytes <= self.config.list_bytes_max() {
+                    jute::put_text(out, &path);
+                    listed += 1;
+                }
+                self.track_delete(zxid, &path, &mut node);
+                self.overlay.put((path, hash), zxid, node);
+                deleted += 1;
+            }
+            if deleted > 0 {
+                // A close cannot be refused.
+                _ = self.put_parent_of_deleted(zxid, &parent, deleted);
             }
         }
-        self.overlay.put_session(write.session, write.zxid, false);
+        out[count_at..count_at + 4].copy_from_slice(&listed.to_be_bytes());
+        self.overlay.put_session(session, zxid, false);
     }
 
     /// S6, E21: a session that is gone or about to be closed may not write.

@@ -298,6 +298,19 @@ fn containers_and_ttl_nodes_become_due() {
     assert_eq!(server.tree.node("/t").unwrap().stat().ephemeral_owner, SessionId(0));
 }
 
+/// P18. Danger: a list in Apache's order, or an incomplete one, leaves an ephemeral or reports it twice.
+#[test]
+fn close_session_deletes_listed_paths_first_and_each_once() {
+    let mut server = Server::new();
+    for path in ["/e1", "/e2", "/e3", "/e4"] {
+        server.create(path, 1);
+    }
+    let applied = server.apply(&Txn::CloseSession { paths: Some(vec!["/e3".into(), "/e1".into()]) });
+    let gone: Vec<_> = applied.changes.iter().map(|change| change.path.to_string()).collect();
+    assert_eq!(gone, ["/e3", "/e1", "/e2", "/e4"]);
+    assert_eq!((server.tree.ephemerals_count(), server.tree.digest()), (0, server.tree.recounted_digest()));
+}
+
 /// P17, P18: a closeSession without a list, as logs of 3.5 have it, takes the session's ephemerals all the same.
 #[test]
 fn an_old_close_session_removes_the_ephemerals() {

@@ -81,6 +81,12 @@ impl Rewrite<'_> {
         self.steps_left = self.steps_left.checked_sub(steps).ok_or(ErrorCode::NOT_EMPTY)?;
         Ok(())
     }
+
+    fn take_delete_bytes(&mut self, path: &str) -> Result<(), ErrorCode> {
+        let bytes_left = self.delete_bytes_left.checked_sub(DELETE_BYTES + path.len());
+        self.delete_bytes_left = bytes_left.ok_or(ErrorCode::NOT_EMPTY)?;
+        Ok(())
+    }
 }
 
 impl Tree {
@@ -241,24 +247,28 @@ impl Tree {
 
     /// The paths of `top` and its descendants after all pending changes, each child before its parent.
     fn subtree(&self, rewrite: &mut Rewrite<'_>, top: &str, limit: usize) -> Result<Vec<String>, ErrorCode> {
-        let applied = self.node(top).into_iter().flat_map(|node| node.descendants()).map(|node| node.path());
-        let mut paths = BTreeSet::new();
-        // `known` counts the nodes that must exist, from the child counts of those found so far. In both
-        // sources a parent precedes its children, so the search is complete once that many are found.
-        let mut known = 1;
-        for path in std::iter::once(top).chain(applied).chain(self.overlay.paths()) {
-            if paths.len() == known {
-                break;
-            }
-            rewrite.take_steps(1)?;
-            if path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-                && let Some(node) = self.find(self.znodes.key(path))
-                && paths.insert(path)
+        rewrite.take_steps(1)?;
+        rewrite.take_delete_bytes(top)?;
+        let (mut paths, mut unvisited) = (BTreeSet::from([top]), vec![top]);
+        while let Some(parent) = unvisited.pop() {
+            let key = self.znodes.key(parent);
+            let child_count = self.find(key).map_or(0, |node| node.children().unsigned_abs() as usize);
+            let known = paths.len() + child_count;
+            require(known <= limit, ErrorCode::NOT_EMPTY)?;
+            let applied = self.znodes.node(key).into_iter().flat_map(|node| node.child_nodes());
+            let mut candidates =
+                applied.map(|node| Some(node.path())).chain(self.overlay.changed_children(key));
+            while paths.len() < known
+                && let Some(candidate) = candidates.next()
             {
-                known += node.children().unsigned_abs() as usize;
-                require(known <= limit, ErrorCode::NOT_EMPTY)?;
-                let bytes_left = rewrite.delete_bytes_left.checked_sub(DELETE_BYTES + path.len());
-                rewrite.delete_bytes_left = bytes_left.ok_or(ErrorCode::NOT_EMPTY)?;
+                rewrite.take_steps(1)?;
+                if let Some(child) = candidate
+                    && self.find(self.znodes.key(child)).is_some()
+                    && paths.insert(child)
+                {
+                    rewrite.take_delete_bytes(child)?;
+                    unvisited.push(child);
+                }
             }
         }
         Ok(paths.into_iter().rev().map(str::to_owned).collect())

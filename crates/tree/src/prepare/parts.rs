@@ -262,7 +262,8 @@ impl Tree {
         if let Owner::Session(owner) = pending.owner {
             self.prepare_ephemeral_delete(zxid, owner);
         }
-        self.track_delete(zxid, (&parent.path, &mut parent.pending), (&path, &mut pending));
+        self.track_deleted_children(zxid, &parent.path, &mut parent.pending, 1);
+        self.track_delete(zxid, &path, &mut pending);
         jute::put_text(out, &path);
         self.overlay.push(parent);
         self.overlay.push(Entry::new(zxid, path, hash, PlannedAction::Delete, pending));
