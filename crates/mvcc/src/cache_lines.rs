@@ -37,11 +37,12 @@ fn prefetch_exclusive<T>(address: *const T) {
 /// Calls `fetch` for each line of a range, except perhaps the first, up to [`PREFETCHED_BYTES_MAX`].
 #[inline(always)]
 fn for_later_lines(start: *const u8, bytes: usize, fetch: impl Fn(*const u8)) {
-    // The number of iterations does not depend on the address, so the CPU predicts it.
-    let mut last = start.wrapping_add(bytes.min(PREFETCHED_BYTES_MAX)).wrapping_sub(1);
-    while last > start {
-        fetch(last);
-        last = last.wrapping_sub(LINE_BYTES);
+    // The number of iterations does not depend on the address, so the CPU predicts it. The compiler removes
+    // the loop for a constant size.
+    let mut offset = bytes.min(PREFETCHED_BYTES_MAX).cast_signed() - 1;
+    while offset > 0 {
+        fetch(start.wrapping_offset(offset));
+        offset -= LINE_BYTES.cast_signed();
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
     AclList, NodeRef, Znodes,
     cache_lines::{prefetch, prefetch_rest},
     heap::Heap,
-    records::{NEWEST, Slot},
+    records::Slot,
     retired::Unlinked,
     table::SHARDS,
     version::Version,
@@ -150,7 +150,7 @@ impl Znodes {
                         unsafe { self.shared.table.replace_at(&mut self.fill, shard, entry, copy) };
                         self.retirement.retire_unlinked(Unlinked::MovedSlot(slot), &self.shared);
                         // SAFETY: the copy is linked and not deleted, and nothing is freed during the call.
-                        moved(unsafe { NodeRef::new(copy, NEWEST) });
+                        moved(unsafe { NodeRef::newest(copy) });
                     }
                 }
                 Some(None) => {}

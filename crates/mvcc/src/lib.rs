@@ -54,7 +54,7 @@ use compact::Cursor;
 use heap::Heap;
 use long_values::LongValues;
 use recent_counts::RecentCounts;
-use records::{ChildStat, Creation, NEWEST, Slot};
+use records::{ChildStat, Creation, Slot};
 use retired::{Leftovers, Retirement};
 use std::{
     ptr::NonNull,
@@ -354,7 +354,7 @@ impl<'a> NodeMut<'a> {
     #[inline(always)]
     pub fn node(&self) -> NodeRef<'_> {
         // SAFETY: nothing is changed while `self` is borrowed.
-        unsafe { NodeRef::new(self.slot, NEWEST) }
+        unsafe { NodeRef::newest(self.slot) }
     }
 
     /// Another node of the newest state.
@@ -472,7 +472,7 @@ impl<'a> NodeMut<'a> {
         self.push_child_stat(self.slot, zxid.0, counters, count);
         self.link(key.hash, child);
         // SAFETY: just linked.
-        unsafe { NodeRef::new(child, NEWEST) }
+        unsafe { NodeRef::newest(child) }
     }
 
     /// Adds a child from a snapshot, with its stored stat and visible to every view. Call this only while the
@@ -559,7 +559,7 @@ impl<'a> NodeMut<'a> {
         let parent = NonNull::new(self.slot().parent()).expect("the root is never deleted");
         assert!(!self.slot().is_deleted());
         // SAFETY: a parent is valid while its child is linked.
-        let count = unsafe { NodeRef::new(parent, NEWEST) }.num_children() - 1;
+        let count = unsafe { NodeRef::newest(parent) }.num_children() - 1;
         self.push_child_stat(parent, zxid.0, parent_counters, count);
         self.uncount_acl();
         self.slot().mark_deleted(zxid);

@@ -54,9 +54,9 @@ impl Znodes {
     /// Like [`node`](Self::node), but a valid bookmark for this path saves the lookup.
     #[inline(always)]
     pub fn node_at(&self, key: Key<'_>, bookmark: Option<Bookmark>) -> Option<NodeRef<'_>> {
-        // SAFETY: this is the writer. `NEWEST` sees the head of each chain, which is never freed while linked; nothing
+        // SAFETY: this is the writer. It sees the head of each chain, which is never freed while linked; nothing
         // is changed or freed while `self` is borrowed.
-        self.slot(key, bookmark).map(|slot| unsafe { NodeRef::new(slot, NEWEST) })
+        self.slot(key, bookmark).map(|slot| unsafe { NodeRef::newest(slot) })
     }
 
     /// Like [`node_at`](Self::node_at), and also returns a bookmark for the next lookup.
@@ -72,7 +72,7 @@ impl Znodes {
             None => self.slot(key, None).map(|slot| (slot, Bookmark::new(&self.fill, key.hash, slot)))?,
         };
         // SAFETY: as in `node_at`.
-        Some((unsafe { NodeRef::new(slot, NEWEST) }, bookmark))
+        Some((unsafe { NodeRef::newest(slot) }, bookmark))
     }
 
     /// A node to change.

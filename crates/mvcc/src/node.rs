@@ -5,7 +5,7 @@
 
 use crate::{
     AclList, ChildCounters, Owner, ROOT,
-    records::{self, ChildStat, Slot},
+    records::{self, ChildStat, NEWEST, Slot},
     version::Version,
 };
 use std::{marker::PhantomData, ptr::NonNull};
@@ -29,6 +29,16 @@ impl<'a> NodeRef<'a> {
         let version = unsafe { slot.as_ref().version_at(view) };
         assert!(!version.is_null(), "a visible node has a version");
         Self { slot, version, view, borrowed: PhantomData }
+    }
+
+    /// The writer's view, which sees the head of each chain and so needs no search.
+    ///
+    /// # Safety
+    /// As for [`new`](Self::new).
+    #[inline(always)]
+    pub(crate) unsafe fn newest(slot: NonNull<Slot>) -> Self {
+        // SAFETY: guaranteed by the caller.
+        Self { slot, version: unsafe { slot.as_ref() }.head(), view: NEWEST, borrowed: PhantomData }
     }
 
     #[inline]

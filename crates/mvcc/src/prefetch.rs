@@ -10,7 +10,7 @@ use crate::{
     records::Slot,
     version::{DATA_OFFSET_MAX, Version},
 };
-use std::ptr;
+use std::ptr::{self, NonNull};
 
 /// The lookups that are prefetched together: about as many cache misses as a CPU core can have in flight.
 const PREFETCH_MAX: usize = 32;
@@ -48,14 +48,20 @@ pub(crate) enum Wanted {
     Data,
 }
 
-/// Prefetches slots, and then their newest records.
+/// Prefetches up to [`PREFETCH_MAX`] slots, and then their newest records.
 ///
 /// # Safety
-/// The slots are valid.
+/// Each slot is valid or null.
 #[inline(always)]
 unsafe fn prefetch_nodes(slots: impl Iterator<Item = *mut Slot>, wanted: Wanted) {
-    let mut buffer = [ptr::null_mut(); PREFETCH_MAX];
-    let slots = fill_buffer(&mut buffer, slots);
+    let (mut buffer, mut count) = ([ptr::null_mut(); PREFETCH_MAX], 0);
+    // Not `filter`, whose `next` is a call for each slot.
+    for slot in slots {
+        let Some(place) = buffer.get_mut(count) else { break };
+        *place = slot;
+        count += usize::from(!slot.is_null());
+    }
+    let slots = &buffer[..count];
     slots.iter().for_each(|slot| prefetch_record(*slot));
     for slot in slots {
         // SAFETY: guaranteed by the caller.
@@ -92,12 +98,12 @@ impl Znodes {
     /// entry.
     #[inline(never)]
     pub fn prefetch_bookmarked(&self, nodes: impl Iterator<Item = (u64, Option<Bookmark>)>) {
-        let slots = nodes.filter_map(|(hash, bookmark)| {
+        let slots = nodes.map(|(hash, bookmark)| {
             let slot = bookmark.and_then(|bookmark| bookmark.slot(&self.fill));
             if slot.is_none() {
                 self.shared.table.prefetch_entry(hash);
             }
-            Some(slot?.as_ptr())
+            slot.map_or(ptr::null_mut(), NonNull::as_ptr)
         });
         // SAFETY: a slot in the table is valid.
         unsafe { prefetch_nodes(slots, Wanted::Stat) }
@@ -147,10 +153,7 @@ impl Shared {
             group.iter().for_each(|hash| self.table.prefetch_entry(*hash));
             // SAFETY: guaranteed by the caller. A slot is freed only after it left the table and every reader
             // then passed a quiescent point.
-            unsafe {
-                let slots = group.iter().map(|hash| self.table.first_candidate(*hash));
-                prefetch_nodes(slots.filter(|slot| !slot.is_null()), wanted);
-            }
+            unsafe { prefetch_nodes(group.iter().map(|hash| self.table.first_candidate(*hash)), wanted) };
             if group.len() < PREFETCH_MAX {
                 return;
             }
