@@ -41,6 +41,7 @@ static HASHER: LazyLock<Hasher> = LazyLock::new(Hasher::new);
 
 /// Nodes below `/zookeeper` are left out of the digest, because Apache's quota statistics differ between
 /// servers.
+#[inline]
 fn is_hashed(path: &str) -> bool {
     !path.starts_with("/zookeeper/")
 }

@@ -68,6 +68,7 @@ pub(crate) struct Span {
 
 impl Span {
     /// The span of `data`, which begins at offset `start`.
+    #[inline]
     pub(crate) fn new(start: usize, data: Option<&[u8]>) -> Self {
         // Both are bounded by the length of a frame, which is an i32.
         Self { start: start as u32, length: data.map_or(-1, |data| data.len() as i32) }

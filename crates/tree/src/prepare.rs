@@ -194,7 +194,8 @@ impl Tree {
         self.last_prepared = header.zxid;
         let start = out.len();
         out.extend_from_slice(&header.to_bytes());
-        let preparation = &mut Preparation { header, identities, record_start: start, granted: None };
+        let preparation =
+            &mut Preparation { header, identities, record_start: start, granted: None, has_session: false };
         match write_body(self, preparation, out) {
             Ok(()) => {
                 if self.digests.is_enabled {

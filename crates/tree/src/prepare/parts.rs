@@ -16,7 +16,7 @@ use bytes::{BufMut, BytesMut};
 use bytestring::ByteString;
 use std::collections::BTreeSet;
 use zkfast_wire::{
-    Acl, ErrorCode, Id, OpCode, Perms, SessionId, StatPersisted, TxnHeader, jute, restoring::ZnodeIncarnation,
+    Acl, ErrorCode, Id, OpCode, Perms, StatPersisted, TxnHeader, jute, restoring::ZnodeIncarnation,
 };
 
 /// The permissions that long ACLs, identified by their addresses, have already granted to this request.
@@ -29,6 +29,8 @@ pub(super) struct Preparation<'a> {
     pub(super) record_start: usize,
     /// Set only for a multi, whose parts may all check the same ACL.
     pub(super) granted: Option<&'a mut GrantedPerms>,
+    /// Whether an earlier part has found that the session may write.
+    pub(super) has_session: bool,
 }
 
 impl Preparation<'_> {
@@ -68,7 +70,7 @@ impl Tree {
             }
             PartKind::Check { version } => self.prepare_check(preparation, (path, hash), version, out),
             PartKind::Refused { needs, error } => {
-                self.require_needed_session(needs, preparation.header.session).and(Err(error))
+                self.require_needed_session(preparation, needs).and(Err(error))
             }
         }
     }
@@ -119,7 +121,7 @@ impl Tree {
     ) -> Result<(), ErrorCode> {
         let TxnHeader { session, zxid, time_ms, .. } = *preparation.header;
         let Create { op, mode, .. } = *create;
-        self.require_needed_session(mode.needed_session(), session)?;
+        self.require_needed_session(preparation, mode.needed_session())?;
         let mut parent = self.parent_entry(preparation, &path, create.parent, Perms::CREATE)?;
         let parent_before = parent.pending.stat;
         if mode.sequential {
@@ -253,8 +255,8 @@ impl Tree {
         version: i32,
         out: &mut BytesMut,
     ) -> Result<(), ErrorCode> {
-        let TxnHeader { session, zxid, .. } = *preparation.header;
-        self.require_session(session)?;
+        let zxid = preparation.header.zxid;
+        self.require_session_once(preparation)?;
         let mut parent = self.parent_entry(preparation, &path, parent, Perms::DELETE)?;
         let mut pending = self.find(Key { path: &path, hash }).ok_or(ErrorCode::NO_NODE)?.pending();
         next_version(pending.stat.version, version)?;
@@ -281,8 +283,8 @@ impl Tree {
         version: i32,
         out: &mut BytesMut,
     ) -> Result<(), ErrorCode> {
-        let TxnHeader { session, zxid, time_ms, .. } = *preparation.header;
-        self.require_session(session)?;
+        let TxnHeader { zxid, time_ms, .. } = *preparation.header;
+        self.require_session_once(preparation)?;
         let node = self.find(Key { path: &path, hash }).ok_or_else(|| missing_node_error(&path))?;
         self.require_permission_once(preparation, &node, Perms::WRITE)?;
         require(quota::is_valid_write(&path, value.data), ErrorCode::BAD_ARGUMENTS)?;
@@ -322,8 +324,8 @@ impl Tree {
         version: i32,
         out: &mut BytesMut,
     ) -> Result<(), ErrorCode> {
-        let TxnHeader { session, zxid, .. } = *preparation.header;
-        self.require_session(session)?;
+        let zxid = preparation.header.zxid;
+        self.require_session_once(preparation)?;
         let Some(node) = self.find(Key { path: &path, hash }) else {
             let incarnation = ZnodeIncarnation::decode(&path).ok_or_else(|| missing_node_error(&path))?;
             return self.prepare_incarnation_check(preparation, incarnation, version, out);
@@ -363,12 +365,26 @@ impl Tree {
     }
 
     #[inline]
-    fn require_needed_session(&self, needs: NeededSession, session: SessionId) -> Result<(), ErrorCode> {
+    fn require_needed_session(
+        &self,
+        preparation: &mut Preparation<'_>,
+        needs: NeededSession,
+    ) -> Result<(), ErrorCode> {
         match needs {
             NeededSession::None => Ok(()),
-            NeededSession::Any => self.require_session(session),
-            NeededSession::Global => self.require_global_session(session),
+            NeededSession::Any => self.require_session_once(preparation),
+            NeededSession::Global => self.require_global_session(preparation.header.session),
         }
+    }
+
+    /// Looks the session up only for the first part of a multi, because no part can end it.
+    #[inline(always)]
+    fn require_session_once(&self, preparation: &mut Preparation<'_>) -> Result<(), ErrorCode> {
+        if !preparation.has_session {
+            self.require_session(preparation.header.session)?;
+            preparation.has_session = true;
+        }
+        Ok(())
     }
 
     /// Checks a permission, but checks a long ACL only once for a request. A refusal ends the request, so it
