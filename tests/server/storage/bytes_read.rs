@@ -27,7 +27,7 @@ const LAST: i64 = 60;
 const DATA_BYTES: usize = 100_001;
 
 /// A counter of this thread's I/O.
-fn io_counter(name: &str) -> u64 {
+pub(super) fn io_counter(name: &str) -> u64 {
     let counts = fs::read_to_string("/proc/thread-self/io").unwrap();
     counts.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap().parse().unwrap()
 }

@@ -9,4 +9,5 @@ mod naive_snapshot;
 mod recovery;
 mod releases;
 mod txnlog;
+mod unused_space;
 mod upgrade_check;

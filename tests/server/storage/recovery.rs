@@ -81,7 +81,7 @@ pub(super) fn write_log(
 }
 
 /// A log file of ours, begun behind `last`.
-fn write_own_log(dirs: &DataDirs, last: i64, zxids: impl IntoIterator<Item = i64>) -> PathBuf {
+pub(super) fn write_own_log(dirs: &DataDirs, last: i64, zxids: impl IntoIterator<Item = i64>) -> PathBuf {
     let (_wake, sender) = UnixStream::pair().unwrap();
     let mut settings = LogConfig::new(&dirs.logs);
     settings.prealloc_kib = 64;

@@ -11,7 +11,7 @@ use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 use std::{
     fs::File,
     io,
-    ops::Deref,
+    ops::{Deref, Range},
     os::{fd::AsRawFd, unix::fs::FileExt},
     path::Path,
 };
@@ -19,7 +19,7 @@ use std::{
 /// Replaces each byte of an unreadable block of a log. Zeros would look like the end of the log.
 pub(crate) const UNREADABLE: u8 = 0xff;
 
-/// A whole file as bytes.
+/// A file as bytes.
 #[derive(Debug)]
 pub(crate) struct FileMap(Option<Mmap>);
 
@@ -31,16 +31,17 @@ impl FileMap {
 
     /// Like [`Self::open`], for an open file that is no longer written.
     pub(crate) fn of(file: &File) -> io::Result<Self> {
-        let map = Self::unchecked(file)?;
+        let map = Self::unchecked(file, usize::MAX)?;
         map.read_pages(file, 0, |_, error| Err(error)).map(|()| map)
     }
 
     /// Maps a log with [`UNREADABLE`] in place of its unreadable pages. Also returns whether all pages are readable.
-    /// Does not read the pages before the offset `from`, which the caller must not touch.
-    pub(crate) fn with_gaps(file: &File, from: usize) -> io::Result<(Self, bool)> {
-        let (map, mut is_readable) = (Self::unchecked(file)?, true);
+    /// The map ends with `range`, or with the file. The pages before `range` are not read, and the caller must
+    /// not touch them.
+    pub(crate) fn with_gaps(file: &File, range: Range<usize>) -> io::Result<(Self, bool)> {
+        let (map, mut is_readable) = (Self::unchecked(file, range.end)?, true);
         let (start, bytes) = (map.as_ptr().cast_mut(), rustix::param::page_size());
-        map.read_pages(file, from, |offset, _| {
+        map.read_pages(file, range.start, |offset, _| {
             is_readable = false;
             let (access, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE | MapFlags::FIXED);
             // SAFETY: the page lies within the map, of which no slice exists. It is unmapped with the map.
@@ -79,15 +80,16 @@ impl FileMap {
         })
     }
 
-    fn unchecked(file: &File) -> io::Result<Self> {
-        if file.metadata()?.len() == 0 {
+    fn unchecked(file: &File, bytes_max: usize) -> io::Result<Self> {
+        let bytes = bytes_max.min(file.metadata()?.len() as usize);
+        if bytes == 0 {
             // An empty file cannot be mapped.
             return Ok(Self(None));
         }
         // The map is private, because FUSE refuses a shared one on a mount without a page cache.
         // SAFETY: the data directory is locked by this process, and within it a file is cut or written only when no
         // map of it exists: recovery drops its maps before it repairs, finished logs and snapshots never change.
-        let map = unsafe { MmapOptions::new().map_copy_read_only(file) }?;
+        let map = unsafe { MmapOptions::new().len(bytes).map_copy_read_only(file) }?;
         // Only a hint.
         let _ = map.advise(Advice::Sequential);
         Ok(Self(Some(map)))

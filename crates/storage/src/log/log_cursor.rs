@@ -8,8 +8,9 @@
 use super::{
     log_index,
     records::{self, Ending, Record},
-    segment::{BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, PREFIX_BYTES, is_own, is_zero},
+    segment::{BLOCK_BYTES, FlushMark, LOG_HEADER, MARK_BYTES, PREFIX_BYTES, block_floor, is_own, is_zero},
     tail::{self, Verdict},
+    unused,
     window::HALF_BYTES,
 };
 use crate::{
@@ -63,6 +64,8 @@ pub(crate) struct LogCursor {
     /// The file offset before which [`skip_to_last_flush`](Self::skip_to_last_flush) has left the file
     /// unread.
     unread_end: usize,
+    /// Whether the zeros after the records are all read, even where a flush mark shows that they are unused.
+    pub(crate) reads_all_zeros: bool,
     /// The zxid of the current record, or the one before the file's name.
     pub(crate) last: Zxid,
     pub(crate) header: [u8; LOG_HEADER.len()],
@@ -94,6 +97,7 @@ impl LogCursor {
             record_end: 0,
             covered,
             unread_end: 0,
+            reads_all_zeros: false,
             last: Zxid(log.zxid.0.saturating_sub(1)),
             header: Default::default(),
             skipped: None,
@@ -192,7 +196,10 @@ impl LogCursor {
     fn skip_damage(&mut self) -> Option<Zxid> {
         let covered = self.covered.filter(|covered| self.last < *covered)?;
         let (damage, wanted) = (self.offset(), self.last.0 + 1..=covered.0.saturating_add(1));
-        while let Some(head) = self.load(HEAD_BYTES).first_chunk::<HEAD_BYTES>() {
+        let used = self.used_length(&[]);
+        while self.offset() < used
+            && let Some(head) = self.load(HEAD_BYTES).first_chunk::<HEAD_BYTES>()
+        {
             let zxid = i64::from_be_bytes(*head.last_chunk().expect("8 bytes"));
             if head.starts_with(&[0; 4]) && wanted.contains(&zxid) && self.read_record().is_ok() {
                 (self.skipped, self.read_error) = (self.skipped.or(Some(damage)), None);
@@ -203,6 +210,20 @@ impl LogCursor {
         }
         self.seek(damage);
         None
+    }
+
+    /// The length of the file without its unused part (`unused.rs`). Call it where the good records end.
+    /// `later` are the logs after this one.
+    fn used_length(&self, later: &[NamedFile]) -> usize {
+        if self.reads_all_zeros || !is_own(&self.header) {
+            return self.length;
+        }
+        unused::used_length(&self.file, self.offset(), self.length, || {
+            later.first().is_some_and(|next| {
+                self.last.next() == Some(next.zxid)
+                    || previous_log(&next.path).is_ok_and(|previous| previous == Some(self.last))
+            })
+        })
     }
 
     /// The bytes after the current record: at least `wanted`, unless the file ends.
@@ -243,6 +264,7 @@ impl LogCursor {
     /// marks follow.
     pub(crate) fn into_damage(mut self, ending: Ending) -> Option<io::Error> {
         let offset = self.offset();
+        self.length = self.used_length(&[]);
         (offset == 0 || !self.is_rest_zero(MARK_BYTES)).then(|| {
             let reason = self.read_error.map_or(ending.to_string(), |error| error.to_string());
             let message = format!("{} is damaged at byte {offset} ({reason})", self.path.display());
@@ -250,11 +272,14 @@ impl LogCursor {
         })
     }
 
-    /// Classifies the bytes after the last record of a file that is no longer written, and returns the file's
-    /// map too. `later` are the logs after this one. Only the last log in use may be torn, or a log after
-    /// which Apache took over. Damage among covered transactions counts as a clean end.
+    /// Classifies the bytes after the last record of a file that is no longer written, and returns a map of
+    /// the file's used part too. `later` are the logs after this one. Only the last log in use may be torn,
+    /// or a log after which Apache took over. Damage among covered transactions counts as a clean end.
     pub(crate) fn judge(&mut self, ending: Ending, later: &[NamedFile]) -> io::Result<(Verdict, FileMap)> {
-        let ((bytes, is_readable), end) = (FileMap::with_gaps(&self.file, self.unread_end)?, self.offset());
+        // A file without an unused part is mapped as long as it is now, because Apache may have appended.
+        let used = Some(self.used_length(later)).filter(|used| *used < self.length);
+        let range = self.unread_end..used.unwrap_or(usize::MAX);
+        let ((bytes, is_readable), end) = (FileMap::with_gaps(&self.file, range)?, self.offset());
         if end > bytes.len() {
             return Err(io::Error::other("it was cut while it was read"));
         }
@@ -288,7 +313,7 @@ impl LogCursor {
     pub(crate) fn is_damaged_while_written(&mut self, later: &[NamedFile]) -> io::Result<bool> {
         for pause in REREAD_PAUSES {
             std::thread::sleep(pause);
-            let Some((bytes, ending)) = self.reread_end(HALF_BYTES)? else { return Ok(false) };
+            let Some((bytes, ending)) = self.reread_end(HALF_BYTES, later)? else { return Ok(false) };
             if self.verdict(&bytes, self.read_error.is_none(), ending, later)? != Verdict::Damage {
                 return Ok(false);
             }
@@ -297,19 +322,23 @@ impl LogCursor {
     }
 
     /// Whether [`judge`](Self::judge) would find a clean end. This neither maps nor reads the records again.
-    pub(crate) fn ends_cleanly(&mut self) -> io::Result<bool> {
+    pub(crate) fn ends_cleanly(&mut self, later: &[NamedFile]) -> io::Result<bool> {
         if self.offset() == 0 || self.read_error.is_some() {
             return Ok(false);
         }
-        let Some((bytes, ending)) = self.reread_end(0)? else { return Ok(false) };
+        let Some((bytes, ending)) = self.reread_end(0, later)? else { return Ok(false) };
         Ok(self.read_error.is_none()
             && tail::judge(&bytes, self.offset(), ending, self.last) == Verdict::Clean)
     }
 
-    /// Reads the last `record_bytes` of the records again, and all that follows them. Returns the file with
-    /// zeros in place of the earlier records.
+    /// Reads the last `record_bytes` of the records again, and all that follows them. Returns the file's
+    /// used part, with zeros in place of the earlier records.
     /// `None` if the records no longer end at this position. A map would fault when the server trims the file.
-    fn reread_end(&mut self, record_bytes: usize) -> io::Result<Option<(MmapMut, Ending)>> {
+    fn reread_end(
+        &mut self,
+        record_bytes: usize,
+        later: &[NamedFile],
+    ) -> io::Result<Option<(MmapMut, Ending)>> {
         let (end, log) = (self.offset(), NamedFile { zxid: self.last, path: self.path.clone() });
         let mut fresh = Self::of(self.file.try_clone()?, &log, None, Advice::Sequential)?;
         if end == 0 && fresh.offset() > 0 {
@@ -320,6 +349,8 @@ impl LogCursor {
         }
         fresh.seek(end);
         let Err(ending) = fresh.advance() else { return Ok(None) };
+        (fresh.reads_all_zeros, fresh.last) = (self.reads_all_zeros, self.last);
+        fresh.length = fresh.used_length(later);
         // Pages that are never written take no memory.
         let (mut bytes, mut copied) = (MmapMut::map_anon(fresh.length)?, 0);
         bytes.iter_mut().zip(fresh.header).for_each(|(byte, header)| *byte = header);
@@ -384,15 +415,28 @@ fn was_taken_over(bytes: &[u8], next: &NamedFile) -> io::Result<bool> {
     Ok(is_own(bytes) && is_unfinished && !is_own(&LogCursor::open(next, None)?.header))
 }
 
-/// The last transaction before this log's first, if zkfast wrote the log. Reads backwards until it finds a
-/// mark.
+/// The last transaction before this log's first, if zkfast wrote the log. Any of its marks has that value.
 pub(crate) fn previous_log(path: &Path) -> io::Result<Option<Zxid>> {
     let log = NamedFile { zxid: Zxid::ZERO, path: path.to_owned() };
     let mut cursor = LogCursor::of(File::open(path)?, &log, None, Advice::Random)?;
     let length = if is_own(&cursor.header) { cursor.length } else { 0 };
-    let previous = (0..length).step_by(READ_BYTES).rev().find_map(|offset| {
+    let search = |cursor: &mut LogCursor, offset: usize| {
         cursor.seek(offset);
         tail::previous_of_blocks(cursor.load(READ_BYTES), offset as u64)
+    };
+    // A finished log ends with its mark. In any other, the mark follows the records, and gigabytes of zeros
+    // may follow the mark. Only if the records end in a torn flush or in damage are those zeros searched.
+    let mut backwards = (0..length).step_by(READ_BYTES).rev();
+    let previous = backwards.next().and_then(|last| {
+        search(&mut cursor, last)
+            .or_else(|| {
+                cursor.seek(LOG_HEADER.len());
+                cursor.skip_towards(Zxid(i64::MAX));
+                while cursor.advance().is_ok() {}
+                let end = block_floor(cursor.offset() as u64);
+                search(&mut cursor, end as usize)
+            })
+            .or_else(|| backwards.find_map(|offset| search(&mut cursor, offset)))
     });
     cursor.read_error.filter(|_| previous.is_none()).map_or(Ok(previous), Err)
 }

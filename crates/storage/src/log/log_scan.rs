@@ -87,7 +87,8 @@ pub enum LogEvent<'a> {
 pub struct ScanOptions {
     /// The state at this zxid is known from a snapshot, so holes up to there are only warnings.
     pub base: Zxid,
-    /// Damage among the transactions through this zxid is skipped, as in a recovery.
+    /// Damage among the transactions through this zxid is skipped, as in a recovery. With `None`, even the
+    /// unused space of a log is read whole.
     pub covered: Option<Zxid>,
     /// If false, the rest of a file whose records end in the usual way is not read. Records that are lost at
     /// its end then show only as a hole before the next file.
@@ -125,6 +126,7 @@ pub fn scan<E>(
             let is_being_written = lock::is_being_written(&file);
             let length = file.metadata()?.len();
             let mut cursor = LogCursor::of(file, log, covered, Advice::Sequential)?;
+            cursor.reads_all_zeros = covered.is_none();
             if cursor.offset() > 0 && ![LOG_HEADER, APACHE_HEADER].contains(&cursor.header) {
                 let message = "has an unknown version or database id. Servers ignore both";
                 if let Err(error) = visit(LogEvent::Finding(Finding::warning(path, message).at(4))) {
@@ -275,7 +277,7 @@ fn check_end(cursor: &mut LogCursor, ending: Ending, logs: &[NamedFile]) -> io::
         let message = "is empty, as a crash can leave the newest log. The next start removes it";
         return Ok(Some(Finding::warning(path, message)));
     }
-    if cursor.ends_cleanly()? {
+    if cursor.ends_cleanly(&logs[1..])? {
         return Ok(None);
     }
     let (verdict, bytes) = cursor.judge(ending, &logs[1..])?;

@@ -14,4 +14,5 @@ pub mod records;
 pub mod segment;
 pub mod tail;
 pub mod txnlog;
+mod unused;
 pub mod window;

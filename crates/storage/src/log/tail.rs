@@ -152,11 +152,20 @@ fn is_whole_but_for_its_length(bytes: &[u8], at: usize) -> bool {
 /// The last transaction before this file's first, according to the marks in `bytes`. They begin at `offset`
 /// of a log of zkfast. An incomplete last block is ignored.
 pub(crate) fn previous_of_blocks(bytes: &[u8], offset: u64) -> Option<Zxid> {
-    let blocks = bytes.as_chunks::<BLOCK_BYTES>().0.iter().enumerate();
     // All marks of a file have the same value, and lie near its end.
-    blocks
-        .rev()
-        .find_map(|(block, bytes)| previous_of_mark(bytes, offset + ((block + 1) * BLOCK_BYTES) as u64))
+    mark_places(bytes, offset).rev().find_map(|(bytes, end)| previous_of_mark(bytes, end))
+}
+
+/// Whether one of the blocks in `bytes`, which begin at `offset` of a log, ends with a flush mark.
+pub(super) fn has_flush_mark(bytes: &[u8], offset: u64) -> bool {
+    mark_places(bytes, offset).any(|(bytes, end)| FlushMark::decode(bytes, end).is_some())
+}
+
+/// The last bytes of each whole block in `bytes`, which begin at `offset`, with the file offset after them.
+fn mark_places(bytes: &[u8], offset: u64) -> impl DoubleEndedIterator<Item = (&[u8; MARK_BYTES], u64)> {
+    bytes.as_chunks::<BLOCK_BYTES>().0.iter().enumerate().map(move |(index, block)| {
+        (block.last_chunk().expect("a block"), offset + ((index + 1) * BLOCK_BYTES) as u64)
+    })
 }
 
 /// The field `previous` of a flush or progress mark at the end of `bytes`, which is file offset `end`.

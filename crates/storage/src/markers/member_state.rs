@@ -72,7 +72,8 @@ pub fn last_trace(dirs: &DataDirs) -> Zxid {
     let mut last = snapshots.filter(|zxid| zxid.counter() != 0).max().unwrap_or_default();
     // The newest log may have no record yet, so the one before it is searched too.
     for log in dirs.logs().iter().flatten().rev().take(2) {
-        let Ok((bytes, _)) = File::open(&log.path).and_then(|file| FileMap::with_gaps(&file, 0)) else {
+        let Ok((bytes, _)) = File::open(&log.path).and_then(|file| FileMap::with_gaps(&file, 0..usize::MAX))
+        else {
             continue;
         };
         last = tail::good_records(&bytes, 0, Zxid::ZERO).map(|record| record.zxid).fold(last, Zxid::max);

@@ -91,7 +91,8 @@ impl LogSurvey {
     /// Reads the log at `path`, which no server may be using.
     pub fn of(path: &Path, on_read: OnRead<'_>) -> io::Result<Self> {
         let path = fs::canonicalize(path)?;
-        let (log, (bytes, is_readable)) = (alone(&path), FileMap::with_gaps(&fs::File::open(&path)?, 0)?);
+        let (log, (bytes, is_readable)) =
+            (alone(&path), FileMap::with_gaps(&fs::File::open(&path)?, 0..usize::MAX)?);
         let mut later = logs_in(&path.with_file_name(""))?;
         // A copy under another name has no successor logs.
         later.drain(
