@@ -53,7 +53,7 @@ fn clients_ahead(cfg: &Config) -> Option<Diagnosis> {
 }
 
 fn flush_delay(cfg: &Config) -> Option<Diagnosis> {
-    let delay_ms = cfg.reading.settings.text("flushDelay")?.parse::<u64>().ok().filter(|ms| *ms > 0)?;
+    let delay_ms = Some(cfg.storage.flush_delay.delay_ms).filter(|delay_ms| *delay_ms > 0)?;
     Some(Diagnosis::unknown(
         "clients",
         format!(
