@@ -21,8 +21,8 @@ const ROUND_NS: u64 = NS_PER_MS;
 /// The longest delay of a round, if no flush ends meanwhile.
 const ROUND_NS_MAX: u64 = 2 * ROUND_NS;
 
-/// Delayed rounds bring their records in bursts, so a shorter gap does not show that the writes have ended.
-/// A sleep may last 1 ms too long.
+/// A delayed round brings its records together. After such a burst, a shorter gap does not show that the
+/// writes have ended. A sleep may last 1 ms too long.
 const BURST_GAP_NS: u64 = ROUND_NS_MAX + NS_PER_MS;
 
 /// So many bytes are flushed without delay. A cloud volume counts a longer write as several operations.
@@ -45,9 +45,9 @@ pub(super) struct Unflushed {
 pub(super) struct Pacer {
     /// The end of the last flush.
     flushed_ns: u64,
-    /// The last record, and when it arrived.
+    /// The last record, and when the wait for the next one ends.
     last: Zxid,
-    arrived_ns: u64,
+    gap_end_ns: u64,
     /// No requests are taken before this time.
     round_ns: u64,
     /// The waiting records are not flushed before this time.
@@ -83,14 +83,14 @@ impl Pacer {
         {
             return true;
         }
-        if std::mem::replace(&mut self.last, unflushed.last) != unflushed.last {
-            self.arrived_ns = now_ns;
-        }
-        let gap_ns = match (keys.poll_ms * NS_PER_MS, unflushed.records) {
-            (poll_ns @ 1.., 2..) => poll_ns.max(BURST_GAP_NS),
-            (poll_ns, _) => poll_ns,
+        let before = std::mem::replace(&mut self.last, unflushed.last);
+        let new_records = unflushed.records.min(before.0.abs_diff(self.last.0));
+        self.gap_end_ns = match (new_records, keys.poll_ms) {
+            (0, _) => self.gap_end_ns,
+            (2.., poll_ms @ 1..) => now_ns + BURST_GAP_NS.max(poll_ms * NS_PER_MS),
+            (_, poll_ms) => now_ns + poll_ms * NS_PER_MS,
         };
-        self.flush_ns = (self.flushed_ns + keys.delay_ms * NS_PER_MS).min(self.arrived_ns + gap_ns);
+        self.flush_ns = (self.flushed_ns + keys.delay_ms * NS_PER_MS).min(self.gap_end_ns);
         now_ns >= self.flush_ns
     }
 
@@ -116,7 +116,7 @@ mod tests {
         let (mut last, mut records) = (0, 0);
         while let Some(next_ns) = arrivals.peek().copied().into_iter().chain(pacer.due_ns(now_ns)).min() {
             now_ns = next_ns;
-            if arrivals.next_if_eq(&now_ns).is_some() {
+            while arrivals.next_if_eq(&now_ns).is_some() {
                 (last, records) = (last + 1, records + 1);
             }
             let unflushed = Unflushed { last: Zxid(last), records, bytes: records * bytes };
@@ -143,6 +143,7 @@ mod tests {
         assert_eq!(flushes(keys(30, 10, 3), 100, 1..=6), [3, 6]);
         assert_eq!(flushes(usual, 100 << 10, 1..=6), [3, 6]);
         assert_eq!(flushes(keys(5, 1, 1000), 100, [1, 1, 3, 3, 6, 6, 8, 8]), [5, 10], "delayed rounds");
+        assert_eq!(flushes(keys(200, 1, 1000), 100, [1, 1, 3, 5, 7]), [4, 6, 8], "single writes follow");
     }
 
     /// Danger: a serial writer waits for a round, or requests wait for a flush that never ends.
