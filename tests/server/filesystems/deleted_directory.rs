@@ -7,6 +7,7 @@ use support::{Client, Kind, Server, Settings, await_ok, await_that, script, serv
 use zkfast_wire::ErrorCode;
 
 const REFUSED: Result<(), i32> = Err(ErrorCode::SYSTEM_ERROR.0);
+const STALLS: [&str; 3] = ["has taken more than", "stood still for", "is paused or busy"];
 
 fn delete(directory: &Path) {
     // The server may create a file in it meanwhile.
@@ -30,6 +31,14 @@ fn assert_restart_has_only_the_acknowledged_writes(home: &Path, settings: &Setti
     assert_eq!(found, [true, false, true]);
 }
 
+fn assert_log_does_not_mislead(log: &str) {
+    // A slow disk or a busy machine is reported at any time, and truly loses no data.
+    let is_about_a_stall = |line: &&str| STALLS.iter().any(|text| line.contains(text));
+    for line in log.lines().filter(|line| !is_about_a_stall(line)) {
+        assert!(!line.contains("no data is") && !line.contains("is full"), "{log}");
+    }
+}
+
 /// Danger: the server acknowledges writes that no restart can read, and logs that no data is affected.
 #[test]
 fn server_refuses_writes_until_it_has_replaced_its_files() {
@@ -49,8 +58,7 @@ fn server_refuses_writes_until_it_has_replaced_its_files() {
 
         follow_logged_advice(&server);
         server.await_log(&["writes are accepted"]);
-        let log = server.log_text().to_lowercase();
-        assert!(!log.contains("no data is") && !log.contains("is full"), "{log}");
+        assert_log_does_not_mislead(&server.log_text().to_lowercase());
         create(&mut client, "/after").expect("a create");
         server.kill();
         assert_restart_has_only_the_acknowledged_writes(home.path(), &settings);
