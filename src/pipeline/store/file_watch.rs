@@ -260,7 +260,7 @@ impl FileWatch {
                               reads go on. Keep it running, and save the data with zkfast backup";
         let snapshots = self.dirs.snapshots.display();
         match &self.lost_directory {
-            _ if !are_lost => log::warn!("files can be written to {snapshots} again: writes are accepted"),
+            _ if !are_lost => log::warn!("the deleted files are replaced: writes are accepted"),
             Some(directory) => log::error!(
                 "the files in {} were deleted, and cannot be recreated. {EFFECT}. If its volume is missing, \
                  mount it. Otherwise, to let the server write its files again, as root, run: install -d -m 750 \
