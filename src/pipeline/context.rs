@@ -65,10 +65,13 @@ impl TurnContext {
         }
     }
 
-    pub(super) const fn set_member(&mut self, member: &MemberOptions) {
+    pub(super) fn set_member(&mut self, member: &MemberOptions) {
         self.is_member = true;
         self.leader_serves = member.leader_serves;
         self.sync_limit_ms = member.config.keys.tick_ms * member.config.keys.sync_limit_ticks;
+        // If no flush ends for syncLimit, the disk counts as hung. The other half is left for the flush.
+        let delay_ms = &mut self.options.flush_delay.delay_ms;
+        *delay_ms = (*delay_ms).min(self.sync_limit_ms / 2);
         // A thread that busy-polls its lanes does not read the links.
         self.options.busy_polls = false;
     }

@@ -28,6 +28,7 @@ use std::{
     },
     time::{Duration, Instant},
 };
+use zkfast_config::keys::storage::FlushDelay;
 use zkfast_config::{JavaFlags, MemoryBudget, ensemble::PeerAddress};
 use zkfast_storage::{
     DataDirs, LogConfig, LogDevice, TxnLog,
@@ -117,15 +118,20 @@ fn address(quorum_port: u16) -> Vec<PeerAddress> {
 impl Fixture {
     /// Server 1 of three, started on a log that holds 1:1 to 1:`records`, each of which creates a node of the root.
     pub(in crate::pipeline) fn new(records: u32) -> Self {
-        Self::started(records, Zxid::ZERO)
+        Self::started(records, Zxid::ZERO, FlushDelay::OFF)
+    }
+
+    /// The same with an empty log, and with delayed flushes.
+    pub(in crate::pipeline) fn delayed(keys: FlushDelay) -> Self {
+        Self::started(0, Zxid::ZERO, keys)
     }
 
     /// The same, and all of it is known to be committed.
     pub(in crate::pipeline) fn known_to(records: u32) -> Self {
-        Self::started(records, zxid(records))
+        Self::started(records, zxid(records), FlushDelay::OFF)
     }
 
-    fn started(records: u32, committed: Zxid) -> Self {
+    fn started(records: u32, committed: Zxid, flush_delay: FlushDelay) -> Self {
         let home = tempfile::tempdir().expect("a directory");
         let dirs = DataDirs::new(home.path(), None);
         dirs.prepare(true).expect("its directories");
@@ -192,7 +198,7 @@ impl Fixture {
             tick_ms: TICK_MS,
             standalone_sync_limit_ticks: 0,
             flush_warning_ms: 1000,
-            flush_delay: zkfast_config::keys::storage::FlushDelay::OFF,
+            flush_delay,
             busy_polls: false,
             reaping: ReapPolicy { interval_ms: 60_000, per_minute_max: 100, never_used_ms: 0 },
             snapshots: SnapshotPolicy { transactions: 100_000, ..SnapshotPolicy::default() },

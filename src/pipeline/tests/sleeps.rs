@@ -33,10 +33,9 @@ fn only_a_turn_that_leaves_work_is_followed_by_another() {
 /// Danger: the pipeline spins during a delay, or sleeps beyond its end, because nothing wakes it.
 #[test]
 fn sleep_ends_with_a_delayed_round_or_flush() {
-    let mut fixture = Fixture::new(0);
+    let mut fixture = Fixture::delayed(FlushDelay { delay_ms: 30, poll_ms: 10, batch_records_max: 1000 });
     let time = fixture.stop_time(1000);
-    let keys = FlushDelay { delay_ms: 30, poll_ms: 10, batch_records_max: 1000 };
-    fixture.alone().owners.context.options.flush_delay = keys;
+    fixture.alone();
     for (passed, submitted, ordered, sleep) in
         [(0, 1, 1, 10), (4, 1, 2, 2), (1, 1, 2, 1), (1, 0, 3, 2), (2, 0, 3, 8)]
     {
@@ -49,4 +48,17 @@ fn sleep_ends_with_a_delayed_round_or_flush() {
     time.pass(8 * MS);
     turn(&mut fixture, 0);
     assert!(fixture.pipeline.is_writing());
+}
+
+/// Danger: with a short syncLimit, a member takes its own delay for a hung disk, and leaves the ensemble.
+#[test]
+fn delayed_flush_leaves_half_of_sync_limit_to_the_disk() {
+    let mut fixture = Fixture::delayed(FlushDelay { delay_ms: 1 << 30, poll_ms: 1 << 30, ..FlushDelay::OFF });
+    let time = fixture.stop_time(1000);
+    let half_ms = fixture.alone().owners.context.sync_limit_ms as u32 / 2;
+    for (passed_ms, submitted, is_writing) in [(0, 1, false), (half_ms - 2, 0, false), (2, 0, true)] {
+        time.pass(passed_ms * MS);
+        turn(&mut fixture, submitted);
+        assert_eq!(fixture.pipeline.is_writing(), is_writing);
+    }
 }
