@@ -97,6 +97,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// One byte; any non-zero value is true, as Java's `DataInput` reads it.
+    #[inline]
     pub fn bool(&mut self, expected: &'static str) -> Result<bool, DecodeError> {
         Ok(self.u8(expected)? != 0)
     }

@@ -76,6 +76,7 @@ macro_rules! ops {
             }
 
             /// Whether it may be a part of a multi.
+            #[inline]
             pub const fn is_multi_part(self) -> bool {
                 match self {
                     $(Self::$name => const { matches!(PartOf::$whole, PartOf::Multi) },)*

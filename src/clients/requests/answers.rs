@@ -75,6 +75,7 @@ pub(crate) fn put_answer(out: &mut Vec<u8>, op: OpCode, answer: &Answer) {
     }
 }
 
+#[inline]
 pub(crate) fn put_multi_answer(out: &mut Vec<u8>, answer: &MultiAnswer) {
     match answer {
         MultiAnswer::Created { path, stat: None } => multi::put_created(out, path),
