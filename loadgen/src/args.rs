@@ -138,8 +138,8 @@ pub struct ReplayArgs {
     /// Write a report with charts to this file
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     html: Option<PathBuf>,
-    /// Exit with 1 if a measurement of this run is beyond a limit, such as p99>5ms; may be repeated. No request
-    /// may fail, unless a limit such as errors>10 or errors>1% allows it
+    /// Exit with 1 if a measurement of this run is beyond a limit, such as p99>5ms; may be repeated. No
+    /// request may fail, unless a limit such as errors>10 or errors>1% allows it
     #[arg(long, value_name = "BUDGET", value_parser = budget, help_heading = "Output")]
     fail_if: Vec<Budget>,
     /// No lines while it runs
@@ -225,8 +225,8 @@ pub struct CompareArgs {
     pub before: String,
     /// JSON of the runs to compare with it
     pub after: String,
-    /// Exit with 1 on a significant change such as p99>+10% or ops/s<-5%, or a measurement such as p99>5ms; may
-    /// be repeated. No run may have a failed request, unless a limit such as errors>1% allows it
+    /// Exit with 1 on a significant change such as p99>+10% or ops/s<-5%, or a measurement such as p99>5ms;
+    /// may be repeated. No run may have a failed request, unless a limit such as errors>1% allows it
     #[arg(long, value_name = "BUDGET", value_parser = budget)]
     pub(crate) fail_if: Vec<Budget>,
     /// Let --fail-if compare changes of fewer than 4 runs a side by blocks of 5 s; identical servers may fail it

@@ -1,5 +1,6 @@
-//! Runs the command line and writes its results. The exit code is 0 on success, 1 if too many requests, a check
-//! or a budget have failed, 2 if the run could not be done, and 3 if a replay has lacked a part of its log.
+//! Runs the command line and writes its results. The exit code is 0 on success, 1 if too many requests, a
+//! check or a budget have failed, 2 if the run could not be done, and 3 if a replay has lacked a part of its
+//! log.
 
 use crate::{
     args::{Command, CompareArgs, Invocation, ReplayArgs, RunArgs, ScenarioArgs, SearchArgs, SourceArgs},

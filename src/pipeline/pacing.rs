@@ -5,8 +5,8 @@
 //! - **The flush** waits as in Apache: until `flushDelay` after the last one, or until no record has arrived
 //!   for `maxWriteQueuePollTime`, or until `maxBatchSize` records wait. All members wait at the same time.
 //! - **The round**, in which the pipeline takes the waiting requests and sends them to the other servers,
-//!   waits for at most 2 ms. Its packets and wake-ups cost more CPU time than the flush. This delay adds up on
-//!   a follower and its leader, so it applies only while writes overlap. A serial writer never meets it.
+//!   waits for at most 2 ms. Its packets and wake-ups cost more CPU time than the flush. This delay adds up
+//!   on a follower and its leader, so it applies only while writes overlap. A serial writer never meets it.
 //!
 //! All times are nanoseconds of the server's clock.
 

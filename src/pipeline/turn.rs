@@ -12,12 +12,13 @@
 //! 5. `order_writes`: a bounded number of expiries, and of requests from learners and clients, is ordered or
 //!    forwarded.
 //! 6. `send_and_log`: packets are written to the sockets, then records to the log, so that network and disk
-//!    work in parallel. Each flush takes all buffered records: group commit without a timer. The client cores
+//!    work in parallel. Each flush takes all buffered records, which is the group commit. The client cores
 //!    get the remaining answers.
 //!
 //! The next turn begins when that flush ends, so acknowledgements and commits leave at once. If nothing else
-//! waits, that turn has only steps 1 and 6. A turn that leaves no work is followed by a [sleep](super::sleep),
-//! which a ready link ends at once. `flushDelay` [delays](super::pacing) step 5 and the flush.
+//! waits, that turn has only steps 1 and 6. A turn that leaves no work is followed by a
+//! [sleep](super::sleep), which a ready link ends at once. `flushDelay` [delays](super::pacing) step 5 and
+//! the flush.
 //!
 //! The disk operations of a role change (truncation, snapshot installation, epoch files) block the pipeline: no client
 //! is served then, and no other event may intervene. Helper threads receive a leader's snapshot and read the files for
@@ -384,7 +385,7 @@ impl<F: LogDisk> Pipeline<F> {
         Ok(())
     }
 
-    /// The delay of the next flush. There is none while more than the clients' replies waits for it.
+    /// The delay of the next flush. There is none if a stop, a pause or a backlog waits for that flush.
     #[inline]
     fn flush_delay(&self) -> FlushDelay {
         let keys = self.owners.context.options.flush_delay;

@@ -54,8 +54,8 @@ impl Znodes {
     /// Like [`node`](Self::node), but a valid bookmark for this path saves the lookup.
     #[inline(always)]
     pub fn node_at(&self, key: Key<'_>, bookmark: Option<Bookmark>) -> Option<NodeRef<'_>> {
-        // SAFETY: this is the writer. It sees the head of each chain, which is never freed while linked; nothing
-        // is changed or freed while `self` is borrowed.
+        // SAFETY: this is the writer. It sees the head of each chain, which is never freed while linked;
+        // nothing is changed or freed while `self` is borrowed.
         self.slot(key, bookmark).map(|slot| unsafe { NodeRef::newest(slot) })
     }
 

@@ -445,7 +445,9 @@ impl Retirement {
             if retired.until > view_floor {
                 break;
             }
-            // SAFETY: as for an unreachable version in `release`.
+            // SAFETY: no pin exists and every view is at least `until`, so readers stop at a newer version.
+            // The Acquire loads of their views order their earlier reads before this. By the order rule no
+            // older version is left, so the writer never follows the dangling `older` pointer either.
             unsafe { self.heap.free(version.record, bytes.get() as usize) };
             count += 1;
         }

@@ -132,7 +132,8 @@ fn unanswered_handshakes_are_failures() {
     assert_eq!(report.total.succeeded + report.total.failed, 200, "rate x time: {:?}", report.failures);
 }
 
-/// Danger: a lock scenario ends before its connections time out, and reports only the holds before the freeze.
+/// Danger: a lock scenario ends before its connections time out, and reports only the holds before the
+/// freeze.
 #[test]
 fn lock_scenario_with_unanswered_requests_fails() {
     let fake = Fake::start(Manner::IgnoresBusyConnections);

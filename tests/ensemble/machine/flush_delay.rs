@@ -9,8 +9,8 @@ use zkfast_wire::OpCode;
 
 const WRITES: u64 = 40;
 
-/// Sends writes 5 ms apart through `entry`, until each server has needed an expected number of flushes. A busy
-/// machine can spoil an attempt.
+/// Sends writes 5 ms apart through `entry`, until each server has needed an expected number of flushes. A
+/// busy machine can spoil an attempt.
 fn assert_flushes(entry: &Server, servers: &[&Server], expected: std::ops::RangeInclusive<u64>) {
     let mut client = entry.client(LONG_SESSION_MS);
     client.create("/value", b"", 0).expect("a znode");

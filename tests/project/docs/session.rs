@@ -205,7 +205,7 @@ fn loadgen() {
     let mut line = loadgen::args::Invocation::parse_from(std::iter::once("loadgen").chain(words.lines()));
     // A debug server on a busy machine may need the whole run for the backlog of a warm-up, and so answer no measured request.
     line.run.warmup = std::time::Duration::ZERO;
-    // It may also need longer than the default for the backlog of the run, and an unanswered request fails it.
+    // Its backlog may also need longer than the default, and an unanswered request fails it.
     line.run.drain = std::time::Duration::from_mins(5);
     let code = match loadgen::command::invoke(line) {
         Ok(code) if code == ExitCode::SUCCESS => 0,

@@ -105,7 +105,7 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    /// Danger: each request at an everyday rate costs a system call, or a pause during a sleep is not noticed.
+    /// Danger: each request at an everyday rate costs a system call, or a pause during a sleep is missed.
     #[test]
     fn short_sleeps_cause_few_samples() {
         let (mut meter, longest_ms) = (TurnMeter::default(), AtomicU64::new(0));

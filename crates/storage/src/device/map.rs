@@ -36,8 +36,8 @@ impl FileMap {
     }
 
     /// Maps a log with [`UNREADABLE`] in place of its unreadable pages. Also returns whether all pages are readable.
-    /// The map ends with `range`, or with the file. The pages before `range` are not read, and the caller must
-    /// not touch them.
+    /// The map ends with `range`, or with the file. The pages before `range` are not read, and the caller
+    /// must not touch them.
     pub(crate) fn with_gaps(file: &File, range: Range<usize>) -> io::Result<(Self, bool)> {
         let (map, mut is_readable) = (Self::unchecked(file, range.end)?, true);
         let (start, bytes) = (map.as_ptr().cast_mut(), rustix::param::page_size());

@@ -297,7 +297,8 @@ mod tests {
         }
     }
 
-    /// Danger: one slow write makes the next 16 cost two more wake-ups each, or a slow disk blocks the pipeline.
+    /// Danger: one slow write makes the next 16 cost two more wake-ups each, or a slow disk blocks the
+    /// pipeline.
     #[test]
     fn disk_counts_as_slow_from_its_second_slow_write() {
         #[derive(Debug)]
