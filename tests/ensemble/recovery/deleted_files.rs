@@ -64,7 +64,7 @@ fn writes_are_refused_while_a_majority_has_no_data_directory() {
 
     for index in followers {
         fs::create_dir(cluster.data_dir(index)).expect("a directory");
-        cluster.server(index).await_log(&["again: writes are accepted"]);
+        cluster.server(index).await_log(&["are replaced: writes are accepted"]);
         cluster.server(index).await_log(&["currentEpoch", "recreated"]);
     }
     await_ok("writes are accepted", || client.create("/after", b"", 0));
