@@ -55,7 +55,8 @@ fn sleep_ends_with_a_delayed_round_or_flush() {
 fn delayed_flush_leaves_half_of_sync_limit_to_the_disk() {
     let mut fixture = Fixture::delayed(FlushDelay { delay_ms: 1 << 30, poll_ms: 1 << 30, ..FlushDelay::OFF });
     let time = fixture.stop_time(1000);
-    let half_ms = fixture.alone().owners.context.sync_limit_ms as u32 / 2;
+    let half_ms = fixture.pipeline.owners.context.sync_limit_ms as u32 / 2;
+    fixture.alone();
     for (passed_ms, submitted, is_writing) in [(0, 1, false), (half_ms - 2, 0, false), (2, 0, true)] {
         time.pass(passed_ms * MS);
         turn(&mut fixture, submitted);
