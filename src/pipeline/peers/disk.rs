@@ -149,21 +149,24 @@ impl<L: PeerLinks> Peers<L> {
 
 #[cold]
 fn log_fault(context: &TurnContext, fault: Option<DiskFault>) {
-    const ABSTAINS: &str = "It takes no part in elections until that write ends";
+    const ABSTAINS: &str = "It takes no part in elections until that write ends. No data is lost";
     let (me, dirs) = (context.options.server_id, &context.options.dirs);
     let (directory, state, effect) = match fault {
         None => return log::info!("the disks of server {me} work again, so it can lead"),
         // `FileWatch` has logged the cause and the fix.
         Some(DiskFault::FilesLost) => return,
-        Some(DiskFault::LogFull) => (&dirs.logs, "has no space", "It lets other servers win elections"),
+        Some(DiskFault::LogFull) => {
+            (&dirs.logs, "has no space", "It lets other servers win elections. No data is lost")
+        }
         Some(DiskFault::LogHangs) => (&dirs.logs, "hangs", ABSTAINS),
         Some(DiskFault::DataHangs) => (&dirs.snapshots, "hangs", ABSTAINS),
+        // The directory may have been deleted, so this promises nothing about its data.
         Some(DiskFault::DataFails) => {
             (&dirs.snapshots, "cannot be written", "It will exit at the next election")
         }
     };
     log::warn!(
-        "server {me} could not lead if it were elected: the disk of {} {state}. {effect}. No data is lost. Check that disk",
+        "server {me} could not lead if it were elected: the disk of {} {state}. {effect}. Check that disk",
         directory.display()
     );
 }
