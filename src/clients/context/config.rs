@@ -62,6 +62,9 @@ pub(in crate::clients) const REQUEST_BYTES: usize = 1 << 10;
 pub struct BufferLimits {
     /// Bytes of writes that wait for the pipeline. This bounds how long the next write waits.
     pub request_bytes: usize,
+    /// Bytes of requests that are accepted even while memory is low, because reading them frees the kernel's
+    /// buffers. Thousands of clients may wait for this room, and each keeps its part for a few round trips.
+    pub(crate) request_bytes_min: usize,
     /// Bytes of output that are kept for reuse after they were sent: cached lists, cached values and freed buffers.
     pub(crate) output_bytes: usize,
     /// The whole server's budget.
@@ -72,9 +75,10 @@ impl BufferLimits {
     /// One core's part of the budget. However many cores there are, each gets at least 3 MiB. It can then
     /// work on two requests of the default `jute.maxbuffer` while the pool has room.
     pub(crate) fn new(budget: MemoryBudget, client_cores: usize) -> Self {
+        let request_bytes = (budget.request_bytes() / client_cores).min(limits::OUTSTANDING_BYTES_PER_CORE);
         Self {
-            request_bytes: (budget.request_bytes() / client_cores)
-                .clamp(3 << 20, limits::OUTSTANDING_BYTES_PER_CORE),
+            request_bytes: request_bytes.max(3 << 20),
+            request_bytes_min: (request_bytes / 8).max(256 << 10),
             output_bytes: budget.connection_buffer_bytes().min(limits::OUTPUT_BYTES) / client_cores,
             budget,
         }

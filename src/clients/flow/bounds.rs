@@ -40,9 +40,8 @@ bounds! {
     connection_requests: usize = ConnectionRequests(limits::OUTSTANDING_PER_CONNECTION);
     /// The bytes of those requests.
     connection_request_bytes: usize = ConnectionRequestBytes(limits::OUTSTANDING_BYTES_PER_CONNECTION);
-    /// The bytes of requests that a core accepts even while memory is low. Reading them frees the kernel's
-    /// buffers.
-    core_write_bytes_min: usize = CoreWriteBytesMin(256 << 10);
+    /// The bytes of writes that wait for the pipeline while writes are slowed for a snapshot.
+    braked_write_bytes: usize = CoreWriteBytesMin(256 << 10);
     /// The time for the requests of one connection, before the others have their turn.
     connection_ns: u64 = ConnectionNs(limits::TIME_PER_CONNECTION_NS);
     /// The time for the long reads of one turn.

@@ -1,7 +1,8 @@
 //! Counts what a client core has accepted from its connections and not answered yet (rows R5, R9).
 
 use super::{bounds, fairness::Fairness, hold::Hold};
-use crate::memory::footprint::footprint;
+use crate::{clients::context::config::BufferLimits, memory::footprint::footprint};
+use zkfast_mutation::client_core::Limit;
 
 /// All sizes are bytes.
 #[derive(Debug, Default)]
@@ -17,7 +18,8 @@ pub(crate) struct Load {
     write_bytes: usize,
     /// The part of `write_bytes` in long requests.
     long_write_bytes: usize,
-    pub(crate) write_bytes_max: usize,
+    write_bytes_max: usize,
+    request_bytes_min: usize,
     /// The estimated replies of the reads that a write has passed.
     reserved_bytes: usize,
     /// The input that is stored undecoded for all waiting connections.
@@ -48,8 +50,21 @@ fn unused_bytes(body_bytes: usize) -> usize {
 }
 
 impl Load {
-    pub(crate) fn new(write_bytes_max: usize) -> Self {
-        Self { write_bytes_max, ..Self::default() }
+    pub(crate) fn new(limits: &BufferLimits) -> Self {
+        let mut load = Self::default();
+        load.set_limits(limits);
+        load
+    }
+
+    pub(crate) fn set_limits(&mut self, limits: &BufferLimits) {
+        self.write_bytes_max = limits.request_bytes;
+        self.request_bytes_min = limits.request_bytes_min;
+    }
+
+    /// The bytes of requests that the core accepts even while memory is low.
+    #[inline(always)]
+    fn bytes_min(&self) -> usize {
+        Limit::CoreWriteBytesMin.of(self.request_bytes_min)
     }
 
     pub(crate) fn requests(&self) -> usize {
@@ -80,13 +95,12 @@ impl Load {
     /// them.
     pub(crate) fn is_nearly_empty(&self, frame_bytes: usize) -> bool {
         let ignored = if is_long(frame_bytes) { 0 } else { self.long_frame_bytes };
-        self.bytes - ignored < bounds::core_write_bytes_min()
+        self.bytes - ignored < self.bytes_min()
     }
 
     /// Whether the queue to the pipeline takes one more request of any size.
     pub(super) fn has_write_space(&self, is_memory_low: bool) -> bool {
-        self.write_bytes < bounds::core_write_bytes_min()
-            || !is_memory_low && self.write_bytes < self.write_bytes_max
+        self.write_bytes < self.bytes_min() || !is_memory_low && self.write_bytes < self.write_bytes_max
     }
 
     /// As [`Self::has_write_space`], while writes are slowed for a snapshot. Long and shorter requests are
@@ -95,7 +109,7 @@ impl Load {
     pub(super) fn has_braked_space(&self, frame_bytes: usize) -> bool {
         let shorter_bytes = self.write_bytes - self.long_write_bytes;
         let same_class_bytes = if is_long(frame_bytes) { self.long_write_bytes } else { shorter_bytes };
-        same_class_bytes < bounds::core_write_bytes_min()
+        same_class_bytes < bounds::braked_write_bytes()
     }
 
     pub(crate) fn add_request(&mut self, body_bytes: usize, is_write: bool) {
@@ -168,5 +182,28 @@ impl Load {
     pub(crate) fn forget_input(&mut self, hold: &mut Hold) {
         self.end_large_frame(hold);
         self.early_bytes -= hold.early_input.take().map_or(0, |input| input.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zkfast_config::MemoryBudget;
+
+    /// Danger: thousands of clients wait for memory, and a large server reads only two requests at a time. Or
+    /// a small server with many cores takes too many.
+    #[test]
+    fn requests_accepted_while_memory_is_low_follow_the_limit() {
+        const FRAME_BYTES: usize = 128 << 10;
+        for (limit_mib, cores, expected) in [(64, 1, 2), (1024, 1, 32), (1024, 4, 8), (1024, 64, 2)] {
+            let limits = BufferLimits::new(MemoryBudget::of(limit_mib << 20), cores);
+            let (mut reading, mut writing) = (Load::new(&limits), Load::new(&limits));
+            for _ in 0..expected {
+                assert!(reading.is_nearly_empty(FRAME_BYTES) && writing.has_write_space(true), "{limits:?}");
+                reading.begin_large_frame(&mut Hold::default(), FRAME_BYTES);
+                writing.add_request(FRAME_BYTES, true);
+            }
+            assert!(!reading.is_nearly_empty(FRAME_BYTES) && !writing.has_write_space(true), "{limits:?}");
+        }
     }
 }
