@@ -2,10 +2,15 @@
 
 use super::requests::{Closed, REPLY_TIMEOUT, reply};
 use crate::scenes::TIMEOUT_MS;
-use std::{
-    io::{ErrorKind, Write},
-    time::{Duration, Instant},
+use rustix::{
+    buffer::spare_capacity,
+    event::{
+        Timespec,
+        epoll::{self, CreateFlags, EventData, EventFlags},
+    },
+    io::retry_on_intr,
 };
+use std::io::{ErrorKind, Write};
 use support::{Client, Dice, Handshake, Server, client};
 use zkfast_wire::OpCode;
 
@@ -64,25 +69,35 @@ fn connect(server: &Server, count: usize) -> Result<Vec<Client>, Closed> {
     Ok(clients)
 }
 
-/// Never blocks on one client, because the server may wait for the requests of the others.
+/// Never blocks on one client, because the server may wait for the requests of the others. A server that is
+/// short of memory reads only a few at a time, so trying every socket at each step would take quadratic time.
 fn send_rest(clients: &[Client], rest: &[u8]) -> Result<(), Closed> {
-    clients.iter().for_each(|client| client.stream().set_nonblocking(true).expect("a socket"));
-    let mut unsent = Vec::from_iter(clients.iter().map(|client| (client.stream(), rest)));
-    let mut progress_at = Instant::now();
-    while !unsent.is_empty() {
-        for (stream, rest) in &mut unsent {
+    let epoll = epoll::create(CreateFlags::CLOEXEC).expect("an epoll");
+    for (index, client) in (0..).zip(clients) {
+        client.stream().set_nonblocking(true).expect("a socket");
+        epoll::add(&epoll, client.stream(), EventData::new_u64(index), EventFlags::OUT).expect("a socket");
+    }
+    let timeout = Timespec::try_from(REPLY_TIMEOUT).expect("a short time");
+    let (mut rests, mut unsent) = (vec![rest; clients.len()], clients.len());
+    let mut events = Vec::with_capacity(clients.len());
+    while unsent > 0 {
+        retry_on_intr(|| epoll::wait(&epoll, spare_capacity(&mut events), Some(&timeout))).expect("an epoll");
+        assert!(!events.is_empty(), "the server reads none of {unsent} requests");
+        for event in events.drain(..) {
+            let index = event.data.u64() as usize;
+            let (mut stream, rest) = (clients[index].stream(), &mut rests[index]);
             match stream.write(&rest[..rest.len().min(PIECE_BYTES)]) {
-                Ok(count) => (*rest, progress_at) = (&rest[count..], Instant::now()),
+                Ok(count) => *rest = &rest[count..],
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(_) => return Err(Closed),
             }
+            if rest.is_empty() {
+                epoll::delete(&epoll, stream).expect("a watched socket");
+                stream.set_nonblocking(false).expect("a socket");
+                unsent -= 1;
+            }
         }
-        unsent.retain(|(_, rest)| !rest.is_empty());
-        assert!(progress_at.elapsed() < REPLY_TIMEOUT, "the server reads none of {} requests", unsent.len());
-        // Polled, so that every client keeps its turn.
-        std::thread::sleep(Duration::from_millis(1));
     }
-    clients.iter().for_each(|client| client.stream().set_nonblocking(false).expect("a socket"));
     Ok(())
 }
 
