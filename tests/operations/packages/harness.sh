@@ -9,8 +9,9 @@ cp tests/operations/packages/serve.sh "$work"
 
 # Runs a command with a network and a process tree of its own.
 isolated() {
-    export -f images
-    work=$work timeout 300 unshare --net --pid --mount-proc --fork --kill-child bash -ec 'ip link set lo up; "$@"' - "$@"
+    # The function goes as text: unshare may be a script of sh, which drops exported functions.
+    work=$work timeout 300 unshare --net --pid --mount-proc --fork --kill-child \
+        bash -ec "$(declare -f images)"'; ip link set lo up; "$@"' - "$@"
 }
 
 # Runs the command $2... in the container $1.
