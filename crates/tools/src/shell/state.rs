@@ -270,6 +270,8 @@ impl Shell {
             self.output.error(&CommandError::invalid("The transaction was discarded without 'commit'."));
             self.exit_code = self.exit_code.max(1);
         }
+        // The thread that pings runs until the process ends, and would sometimes print the session's end.
+        self.prints_watches = false;
         if !self.session.has_created_ephemerals {
             self.client().close();
         }
