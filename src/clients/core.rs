@@ -99,7 +99,7 @@ impl Core {
             downlink: Downlink::new(deliveries),
             connections: Connections::new(index),
             liveness: Liveness::new(touches),
-            load: Load::new(&config.buffers),
+            load: Load::new(config.buffers.request_bytes_min, config.buffers.request_bytes),
             scheduler: Scheduler::new(Arc::clone(&counters)),
             watches: WatchRegistry::new(
                 index,
@@ -121,7 +121,8 @@ impl Core {
         let CoreContext { config, memory, .. } = &mut self.context;
         config.reload(cfg);
         memory.set_budget(config.buffers.budget);
-        self.load.set_limits(&config.buffers);
+        self.load.request_bytes_min = config.buffers.request_bytes_min;
+        self.load.write_bytes_max = config.buffers.request_bytes;
         self.watches.set_limit(config.protection.client_limits.watches);
         self.replies.set_output_bytes(config.buffers.output_bytes);
         for connection in self.connections.iter() {

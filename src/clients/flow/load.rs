@@ -1,7 +1,7 @@
 //! Counts what a client core has accepted from its connections and not answered yet (rows R5, R9).
 
 use super::{bounds, fairness::Fairness, hold::Hold};
-use crate::{clients::context::config::BufferLimits, memory::footprint::footprint};
+use crate::memory::footprint::footprint;
 use zkfast_mutation::client_core::Limit;
 
 /// All sizes are bytes.
@@ -18,8 +18,8 @@ pub(crate) struct Load {
     write_bytes: usize,
     /// The part of `write_bytes` in long requests.
     long_write_bytes: usize,
-    write_bytes_max: usize,
-    request_bytes_min: usize,
+    pub(crate) write_bytes_max: usize,
+    pub(crate) request_bytes_min: usize,
     /// The estimated replies of the reads that a write has passed.
     reserved_bytes: usize,
     /// The input that is stored undecoded for all waiting connections.
@@ -50,15 +50,8 @@ fn unused_bytes(body_bytes: usize) -> usize {
 }
 
 impl Load {
-    pub(crate) fn new(limits: &BufferLimits) -> Self {
-        let mut load = Self::default();
-        load.set_limits(limits);
-        load
-    }
-
-    pub(crate) fn set_limits(&mut self, limits: &BufferLimits) {
-        self.write_bytes_max = limits.request_bytes;
-        self.request_bytes_min = limits.request_bytes_min;
+    pub(crate) fn new(request_bytes_min: usize, write_bytes_max: usize) -> Self {
+        Self { request_bytes_min, write_bytes_max, ..Self::default() }
     }
 
     /// The bytes of requests that the core accepts even while memory is low.
@@ -182,28 +175,5 @@ impl Load {
     pub(crate) fn forget_input(&mut self, hold: &mut Hold) {
         self.end_large_frame(hold);
         self.early_bytes -= hold.early_input.take().map_or(0, |input| input.bytes);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use zkfast_config::MemoryBudget;
-
-    /// Danger: thousands of clients wait for memory, and a large server reads only two requests at a time. Or
-    /// a small server with many cores takes too many.
-    #[test]
-    fn requests_accepted_while_memory_is_low_follow_the_limit() {
-        const FRAME_BYTES: usize = 128 << 10;
-        for (limit_mib, cores, expected) in [(64, 1, 2), (1024, 1, 32), (1024, 4, 8), (1024, 64, 2)] {
-            let limits = BufferLimits::new(MemoryBudget::of(limit_mib << 20), cores);
-            let (mut reading, mut writing) = (Load::new(&limits), Load::new(&limits));
-            for _ in 0..expected {
-                assert!(reading.is_nearly_empty(FRAME_BYTES) && writing.has_write_space(true), "{limits:?}");
-                reading.begin_large_frame(&mut Hold::default(), FRAME_BYTES);
-                writing.add_request(FRAME_BYTES, true);
-            }
-            assert!(!reading.is_nearly_empty(FRAME_BYTES) && !writing.has_write_space(true), "{limits:?}");
-        }
     }
 }

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     clients::{
+        context::config::BufferLimits,
         flow::wait::Wait,
         memory::{
             account::MemoryAccount,
@@ -213,6 +214,25 @@ fn slow_uploads_delay_no_short_write_and_expire_no_session() {
     story.core.sweep();
     let touched = std::iter::from_fn(|| story.touches.pop()).flatten().map(|touch| touch.connection);
     assert_eq!(Vec::from_iter(touched), [waiting]);
+}
+
+/// Danger: the sockets of thousands of clients fill the pool, and a large server reads only two requests at a
+/// time. Or a small server, or one with many cores, reads too many.
+#[test]
+fn requests_read_while_memory_is_low_follow_the_limit() {
+    let request = frame_of(&set("/", &vec![7; 128 << 10]));
+    for (limit_mib, cores, expected) in [(64, 1, 2), (1024, 1, 32), (1024, 4, 8), (1024, 64, 2)] {
+        let limits = BufferLimits::new(MemoryBudget::of(limit_mib * MIB), cores);
+        let mut story = Story::with_lane(1024, |config| config.buffers = limits);
+        let uploaders = [(); 40].map(|()| story.client());
+        let flooded = SocketMemory { input_bytes: limits.budget.pool_bytes(), ..SocketMemory::default() };
+        assert_eq!(story.core.review_memory(false, |_| flooded), []);
+        uploaders.iter().for_each(|id| story.core.received(*id, &request[..20_000]));
+        let reading = uploaders.iter().filter(|id| story.core.wants_input(**id)).count();
+        assert_eq!(reading, expected, "{limits:?}");
+        uploaders[..expected].iter().for_each(|id| story.core.received(*id, &request[20_000..]));
+        assert_eq!(std::iter::from_fn(|| story.submissions.pop()).count(), expected, "{limits:?}");
+    }
 }
 
 /// A second core, which the test drives by hand.

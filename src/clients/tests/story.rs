@@ -3,6 +3,7 @@
 use super::*;
 use crate::{
     clients::{
+        context::config::BufferLimits,
         core::CoreSetup,
         memory::{account::MemoryAccount, ledger::SocketMemory},
     },
@@ -111,7 +112,10 @@ impl Story {
     /// With a memory limit of 64 MiB, of which a second core holds so much that `bytes` are left before memory is low.
     pub(super) fn with_free_memory(bytes: usize) -> Self {
         let budget = MemoryBudget::of(64 << 20);
-        let story = Self::with_lane(1024, |config| config.buffers.budget = budget);
+        let story = Self::with_lane(1024, |config| {
+            config.buffers.budget = budget;
+            config.buffers.request_bytes_min = BufferLimits::new(budget, 1).request_bytes_min;
+        });
         let context = &story.core.context;
         let other = MemoryAccount::new(
             Arc::clone(&context.shared.ledger),
